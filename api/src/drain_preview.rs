@@ -14,6 +14,8 @@ pub struct DrainPreview {
     pub moves: Vec<DrainMove>,
     /// A sentence for each host volume that would be copied to another node, also if nothing uses it.
     pub volumes: Vec<String>,
+    /// A sentence for each volume, host path and sticky disk that stays on the node.
+    pub left_behind: Vec<String>,
 }
 
 /// Allocations of one group on which a drain has the same effect.

@@ -1,5 +1,7 @@
 //! Notifiers, which send a message when something needs a person.
 
+use std::collections::BTreeMap;
+
 use orch_go_json::GoJson;
 use orch_model::Nanos;
 use orch_model::ids::Secret;
@@ -17,10 +19,13 @@ pub struct NotifierRequest {
     pub format: Option<NotifierFormat>,
     /// Default: `cluster` in the namespace `default` with a management token or without access control, else `namespace`.
     pub scope: Option<NotifierScope>,
-    /// How long a problem must last before it is reported, from `1s` to `1h`; default: `1m`.
+    /// How long a problem must last before it is reported, from `1s` to `1h`; default: `1m`. The interval of a heartbeat.
     pub after: Nanos,
     /// The address of the web UI for links, such as `https://orch.example.com`; default: that of the leader.
     pub link: String,
+    /// Up to 10 labels for each message. `cluster` names the cluster; default: the beginning of its ID.
+    #[json(omit_empty)]
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A notifier, without its URL.
@@ -40,6 +45,9 @@ pub struct Notifier {
     pub after: Nanos,
     /// The address of the web UI in its links.
     pub link: String,
+    /// The labels of its messages.
+    #[json(omit_empty)]
+    pub labels: BTreeMap<String, String>,
     /// The end of its mute; `null` unless it is muted.
     pub muted_until: Time,
     /// Number of lasting problems that it has announced or is about to.

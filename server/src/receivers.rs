@@ -5,13 +5,14 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER, USER_AGENT};
 use orch_http::control::CheckedReceiver;
 use orch_http_client::{AddressGuard, Proxy, Url, cause};
 use orch_model::Timestamp;
 use orch_model::gitops::is_link_local;
 use orch_model::notify::{MAX_URL_BYTES, Notifier, NotifierFormat};
-use orch_notify::Message;
+use orch_notify::{Message, Sender};
 use orch_state::State;
 
 use crate::consensus::MemberStatus;
@@ -33,12 +34,18 @@ pub(crate) struct DeliveryError {
     pub(crate) answer: String,
     /// The pause that the receiver asks for; zero if it names none.
     pub(crate) retry_after: Duration,
+    /// Whether the receiver forbids another attempt with this URL.
+    pub(crate) is_final: bool,
 }
 
 impl From<String> for DeliveryError {
     fn from(reason: String) -> Self {
-        Self { reason, answer: String::new(), retry_after: Duration::ZERO }
+        Self { reason, answer: String::new(), retry_after: Duration::ZERO, is_final: false }
     }
+}
+
+pub(crate) fn sender<'a>(state: &State, region: &'a str) -> Sender<'a> {
+    Sender { cluster: state.meta().cluster_id.unwrap_or_default(), region }
 }
 
 /// Decides which addresses a notifier may reach.
@@ -133,11 +140,17 @@ fn endpoint(url: &Url, format: NotifierFormat) -> Url {
         NotifierFormat::Alertmanager => {
             endpoint.set_path(&format!("{}{ALERTMANAGER_PATH}", path.trim_end_matches(ALERTMANAGER_PATH)));
         }
-        // Without it, Discord confirms a message that it then drops.
-        NotifierFormat::Discord if !url.query_pairs().any(|(name, _)| name == "wait") => {
-            endpoint.query_pairs_mut().append_pair("wait", "true");
+        NotifierFormat::Discord => {
+            // Without a version, Discord's `Retry-After` is in milliseconds.
+            if let Some(webhook) = path.strip_prefix("/api/webhooks/") {
+                endpoint.set_path(&format!("/api/v10/webhooks/{webhook}"));
+            }
+            // Without it, Discord confirms a message that it then drops.
+            if !url.query_pairs().any(|(name, _)| name == "wait") {
+                endpoint.query_pairs_mut().append_pair("wait", "true");
+            }
         }
-        NotifierFormat::Discord | NotifierFormat::Slack | NotifierFormat::Json => {}
+        NotifierFormat::Slack | NotifierFormat::Json | NotifierFormat::Heartbeat => {}
     }
     endpoint
 }
@@ -149,6 +162,24 @@ pub(crate) async fn deliver(
     keyring: &Keyring,
     guard: &AddressGuard,
 ) -> Result<(), DeliveryError> {
+    send(notifier, Some(message), keyring, guard).await
+}
+
+/// Sends one heartbeat. It is a `GET`, which all common switches take.
+pub(crate) async fn call_switch(
+    notifier: &Notifier,
+    keyring: &Keyring,
+    guard: &AddressGuard,
+) -> Result<(), DeliveryError> {
+    send(notifier, None, keyring, guard).await
+}
+
+async fn send(
+    notifier: &Notifier,
+    message: Option<&Message<'_>>,
+    keyring: &Keyring,
+    guard: &AddressGuard,
+) -> Result<(), DeliveryError> {
     let settings = &notifier.settings;
     let opened = keyring.open_sealed(&notifier.key.sealed_record().seal_context(), &settings.url);
     let opened = opened.map_err(|error| format!("has a URL that cannot be decrypted: {error}"))?;
@@ -156,18 +187,28 @@ pub(crate) async fn deliver(
     let proxy = if settings.is_of_operator { Proxy::FromEnvironment } else { Proxy::None };
     let unreachable = |cause: String| format!("cannot be reached: {cause}");
     let client = guard.client(&url, TIMEOUT, proxy).map_err(unreachable)?;
-    let request = client.post(endpoint(&url, settings.format)).header(CONTENT_TYPE, "application/json");
-    let request = request.header(USER_AGENT, "orch").body(message.body(topic(&url)).to_string());
-    let mut response = request.send().await.map_err(|error| unreachable(cause(&error)))?;
+    let endpoint = endpoint(&url, settings.format);
+    let request = match message {
+        Some(message) => {
+            client.post(endpoint).header(CONTENT_TYPE, "application/json").body(message.body(topic(&url)).to_string())
+        }
+        None => client.get(endpoint),
+    };
+    let mut response = request.header(USER_AGENT, "orch").send().await.map_err(|error| unreachable(cause(&error)))?;
     if response.status().is_success() {
         return Ok(());
     }
     let redirect = if response.status().is_redirection() { ", and redirects are not followed" } else { "" };
-    let reason = format!("answers with status {}{redirect}", response.status().as_u16());
+    let mut reason = format!("answers with status {}{redirect}", response.status().as_u16());
+    // Discord restricts a sender that keeps calling a deleted webhook.
+    let is_final = settings.format == NotifierFormat::Discord && response.status() == StatusCode::NOT_FOUND;
+    if is_final {
+        reason.push_str(", so its webhook was deleted: add the notifier again with a new one");
+    }
     let retry_after = requested_pause(response.headers());
     let answer = response.chunk().await.ok().flatten().unwrap_or_default();
     let answer = without_secrets(&String::from_utf8_lossy(&answer), &url);
-    Err(DeliveryError { reason, answer, retry_after })
+    Err(DeliveryError { reason, answer, retry_after, is_final })
 }
 
 /// The seconds in `Retry-After`. A date is ignored.
@@ -228,7 +269,7 @@ mod tests {
             (
                 "https://discord.com/api/webhooks/1/x",
                 NotifierFormat::Discord,
-                "https://discord.com/api/webhooks/1/x?wait=true",
+                "https://discord.com/api/v10/webhooks/1/x?wait=true",
             ),
             ("https://:tk_1@ntfy.test/sub/ops?a=b", NotifierFormat::Ntfy, "https://:tk_1@ntfy.test/sub/?a=b"),
             ("http://am.test/api/v2/alerts", NotifierFormat::Alertmanager, "http://am.test/api/v2/alerts"),

@@ -104,3 +104,35 @@ fn a_job_is_tagged_restarted_stopped_and_started_again() {
     cli.ok(["job", "start", "-detach", "flaky"]);
     assert_eq!(api.get("/v1/job/flaky/submission?version=2").unwrap()["Source"], flaky);
 }
+
+#[test]
+fn a_restart_stops_at_the_first_instance_that_does_not_become_ready() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    let (cli, api) = (cluster.cli(), cluster.api());
+    let marker = cluster.dir().join("broken");
+    let script = format!("test -e {} && sleep 2 && exit 7; echo passed; exec sleep 100000", marker.display());
+    cluster.run_job(&jobs::shell("web", 2, &script, "    update {\n      max_parallel = 0\n    }"));
+    for alloc in api.wait_running("web", 2, SOON) {
+        wait_for("the first run has looked for the marker", SOON, || {
+            ensure!(api.stdout(&alloc.id, "main")?.contains("passed"));
+            Ok(())
+        });
+    }
+    std::fs::write(&marker, "").unwrap();
+    let failed = cli.run(["job", "restart", "-yes", "web"]);
+    assert!(failed.status == Some(1) && failed.stderr.contains("exited with code 7"), "{failed:?}");
+    assert_eq!(failed.stdout.matches("Restarting allocation").count(), 1, "{failed:?}");
+}
+
+#[test]
+fn the_command_that_a_plan_advises_runs_the_planned_job() {
+    let cluster = Cluster::builder().servers(1).clients(0).start();
+    let cli = cluster.cli();
+    cli.ok(["namespace", "apply", "shop"]);
+    let job = jobs::shell("web", 1, "true", "    meta {\n      tag = var.tag\n    }");
+    let file = cluster.write_job(&format!("variable \"tag\" {{\n  default = \"staging\"\n}}\n{job}"));
+    let planned = cli.run(["job", "plan", "-namespace=shop", "-var", "tag=production", file.to_str().unwrap()]).stdout;
+    let advised = planned.lines().find_map(|line| line.strip_prefix("orch job run ")).unwrap();
+    cli.ok(["job", "run", "-detach"].into_iter().chain(advised.split(' ')));
+    assert_eq!(cluster.api().get("/v1/job/web?namespace=shop").unwrap()["TaskGroups"][0]["Meta"]["tag"], "production");
+}

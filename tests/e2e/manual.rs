@@ -49,6 +49,7 @@ pages! { follow_alone:
     the_page_on_events = "docs/events.md",
     the_page_on_getting_started = "docs/getting-started.md",
     the_page_on_gitops = "docs/gitops.md",
+    the_page_on_health = "docs/health.md",
     the_page_on_identities = "docs/identities.md",
     the_page_on_ingress = "docs/ingress.md",
     the_page_on_keyring = "docs/keyring.md",

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Result, ensure};
 use orch_tests::processes::Running;
@@ -114,11 +114,13 @@ fn alertmanager_accepts_an_alert_gets_it_again_after_a_restart_and_resolves_it()
     };
     let firing = json!([{
         "alertname": "OrchJobUnhealthy", "namespace": "default", "region": "global", "severity": "critical", "subject": "web",
+        "cluster": "prod",
     }]);
 
     let alertmanager = start();
     let cli = cluster.cli();
-    cli.ok(["notify", "add", "ops", "-url", &format!("http://{address}"), "-format", "alertmanager", "-after", "1s"]);
+    let url = format!("http://{address}");
+    cli.ok(["notify", "add", "ops", "-url", &url, "-format", "alertmanager", "-after", "1s", "-label", "cluster=prod"]);
     run_waiting_job(&cluster, &cli, "web");
     wait_for_alerts(firing.clone());
     drop(alertmanager);
@@ -150,4 +152,47 @@ fn each_flag_of_add_reaches_the_notifier() {
     assert!(cli.ok(["notify", "list"]).contains("muted until"));
     cli.ok(["notify", "mute", "team", "-for", "0"]);
     assert!(!cli.ok(["notify", "list"]).contains("muted until"));
+}
+
+/// A dead man's switch, which counts its calls.
+fn switch() -> (Arc<AtomicUsize>, String) {
+    let listener = TcpListener::bind((address::claim(), 0)).unwrap();
+    let url = format!("http://{}/ping/s3cret", listener.local_addr().unwrap());
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&calls);
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let head: Vec<_> =
+                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            if head.first().is_some_and(|line| line.starts_with("GET /ping/s3cret ")) {
+                counted.fetch_add(1, Ordering::SeqCst);
+                drop(write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"));
+            }
+        }
+    });
+    (calls, url)
+}
+
+#[test]
+fn a_new_leader_goes_on_with_the_heartbeat_and_reports_the_lost_server() {
+    let mut cluster = Cluster::builder().servers(3).clients(0).start();
+    let (receiver, url) = Receiver::start();
+    let (calls, switch) = switch();
+    let leader = cluster.wait_leader();
+    let cli = cluster.servers[(leader + 1) % 3].cli();
+    cli.ok(["notify", "add", "team", "-url", &url, "-after", "1s"]);
+    assert!(cli.ok(["notify", "add", "alive", "-heartbeat", &switch, "-every", "1s"]).contains("every 1s"));
+    cli.ok(["notify", "test", "alive"]);
+    cli.assert_refused(&["notify", "mute", "alive"], "the switch raises its alarm");
+
+    let name = format!("s{}", leader + 1);
+    cluster.servers[leader].kill();
+    receiver.wait_for(&[&format!("firing {name}")]);
+    let before = calls.load(Ordering::SeqCst);
+    wait_for("the new leader calls the switch", SOON, || {
+        ensure!(calls.load(Ordering::SeqCst) > before);
+        Ok(())
+    });
+    cluster.servers[leader].start();
+    receiver.wait_for(&[&format!("firing {name}"), &format!("resolved {name}")]);
 }

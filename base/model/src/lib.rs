@@ -29,6 +29,7 @@ pub mod admission;
 pub mod diff;
 pub mod driver;
 pub mod job;
+pub mod marks;
 
 pub mod command;
 pub mod csi;

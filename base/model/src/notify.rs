@@ -60,6 +60,8 @@ pub enum NotifierFormat {
     Alertmanager,
     #[default]
     Json,
+    /// No messages: a `GET` at an interval while the cluster has a leader, for a dead man's switch.
+    Heartbeat,
 }
 
 impl fmt::Display for NotifierFormat {
@@ -70,6 +72,7 @@ impl fmt::Display for NotifierFormat {
             Self::Ntfy => "ntfy",
             Self::Alertmanager => "alertmanager",
             Self::Json => "json",
+            Self::Heartbeat => "heartbeat",
         })
     }
 }
@@ -95,12 +98,44 @@ pub struct NotifierSettings {
     pub origin: String,
     pub format: NotifierFormat,
     pub scope: NotifierScope,
-    /// How long a problem must last before it is reported, and be gone before its end is.
+    /// How long a problem must last before it is reported, and be gone before its end is. The interval of a heartbeat.
     pub delay: Nanos,
     /// The address of the web UI in links, without `/ui/`.
     pub link: String,
     /// Whether it was added with a management token, or without access control. Others reach only public addresses.
     pub is_of_operator: bool,
+    /// The user's own, which each message carries. Needs rules 11.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The label that names the cluster in messages. Its default is the beginning of the cluster's ID.
+pub const CLUSTER_LABEL: &str = "cluster";
+
+/// Checks the labels of a notifier. Their names are as Prometheus has them.
+pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
+    const MAX_LABELS: usize = 10;
+    const MAX_BYTES: usize = 64;
+    /// They tell one alert from another.
+    const OF_ALERTS: [&str; 4] = ["alertname", "region", "namespace", "subject"];
+    if labels.len() > MAX_LABELS {
+        return Err(format!("a notifier has at most {MAX_LABELS} labels"));
+    }
+    for (name, value) in labels {
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if !is_plain || name.len() > MAX_BYTES || !name.starts_with(|first: char| first.is_ascii_alphabetic()) {
+            return Err(format!(
+                "the name of a label has up to {MAX_BYTES} letters, digits and `_`, and a letter first"
+            ));
+        }
+        if OF_ALERTS.contains(&name.as_str()) {
+            return Err(format!("orch sets the label {name} itself: choose another name"));
+        }
+        if value.is_empty() || value.len() > MAX_BYTES || value.contains(char::is_control) {
+            return Err(format!("the value of the label {name} must be one line of 1 to {MAX_BYTES} bytes"));
+        }
+    }
+    Ok(())
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,8 +158,15 @@ impl Notifier {
         now < self.muted_until
     }
 
+    pub fn is_heartbeat(&self) -> bool {
+        self.settings.format == NotifierFormat::Heartbeat
+    }
+
     /// Whether its receiver may hear of an alert.
     pub fn covers(&self, alert: &Alert) -> bool {
+        if self.is_heartbeat() {
+            return false;
+        }
         self.settings.scope == NotifierScope::Cluster || alert.namespace == self.key.namespace.as_str()
     }
 
@@ -159,6 +201,12 @@ pub struct Alert {
     pub returns: u8,
     /// The index of the change that has yet to be delivered.
     pub queued: Option<StateIndex>,
+    /// The ID of the job with the problem, which may be a launch or dispatch of `subject`. Needs rules 11.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job: String,
+    /// Whether it has ended only because its job or node no longer exists. Needs rules 11.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_removed: bool,
 }
 
 impl Alert {
@@ -190,4 +238,6 @@ pub enum FaultKind {
     Clock,
     /// The built-in CA ends within a year. Needs rules 11.
     AuthorityExpiry,
+    /// The subject is the name of a server that does not vote. Needs rules 11.
+    Server,
 }

@@ -63,6 +63,13 @@ impl GroupRuns {
         self.completed_in.insert(version);
         self.last_completed = Some(version);
     }
+
+    /// Makes the group run again in `version`, although it has not changed.
+    pub fn reopen(&mut self, version: u64) {
+        self.changed_in = version;
+        self.completed_in.remove(&version);
+        self.last_completed = None;
+    }
 }
 
 impl Gate {

@@ -335,6 +335,7 @@ pub fn notifier(name: &str) -> crate::notify::Notifier {
         delay: DEFAULT_DELAY,
         link: "https://orch.test".to_owned(),
         is_of_operator: true,
+        labels: Default::default(),
     };
     Notifier {
         key: NotifierKey { namespace: "default".into(), name: name.to_owned() },

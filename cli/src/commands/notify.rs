@@ -10,6 +10,7 @@ use orch_model::Nanos;
 use orch_model::ids::Secret;
 use orch_model::notify::MAX_URL_BYTES;
 
+use super::key_value;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Table, ago, duration_with_days, time};
@@ -41,8 +42,17 @@ pub(crate) struct AddArgs {
     #[command(flatten)]
     notifier: NotifierName,
     /// Where to post messages; with @file or - it comes from a file or standard input, and stays out of the shell's history
-    #[arg(long, value_name = "url")]
-    url: String,
+    #[arg(long, value_name = "url", required_unless_present = "heartbeat")]
+    url: Option<String>,
+    /// Instead of messages, call this URL of a dead man's switch while the cluster has a leader; also @file or -
+    #[arg(long, value_name = "url", conflicts_with_all = ["url", "format", "scope", "after", "link", "labels"])]
+    heartbeat: Option<String>,
+    /// Time between two heartbeats, from 1s to 1h [default: 1m]
+    #[arg(long, value_name = "duration", requires = "heartbeat", conflicts_with = "url", value_parser = positive_duration)]
+    every: Option<Nanos>,
+    /// Add a label to each message; repeatable. `cluster=NAME` names the cluster [default: the beginning of its ID]
+    #[arg(long = "label", value_name = "key=value")]
+    labels: Vec<String>,
     /// Form of the messages [default: that of a well-known URL, else json]
     #[arg(long, value_name = "format")]
     format: Option<Format>,
@@ -127,8 +137,10 @@ async fn add(context: &Context, args: AddArgs) -> anyhow::Result<()> {
     let name = args.notifier.name;
     // A link to 127.0.0.1 leads nowhere on a phone.
     let is_local = |origin: &String| ["//127.", "//localhost", "//[::1]"].iter().any(|host| origin.contains(host));
-    let request = NotifierRequest {
-        url: Secret::new(read_url(&args.url)?),
+    let labels = args.labels.iter().map(|text| key_value("-label", text)).collect::<anyhow::Result<_>>()?;
+    let mut request = NotifierRequest {
+        url: Secret::new(read_url(args.url.as_deref().or(args.heartbeat.as_deref()).unwrap_or_default())?),
+        labels,
         format: args.format.map(|format| match format {
             Format::Slack => NotifierFormat::Slack,
             Format::Discord => NotifierFormat::Discord,
@@ -143,19 +155,24 @@ async fn add(context: &Context, args: AddArgs) -> anyhow::Result<()> {
         after: args.after,
         link: args.link.or_else(|| context.client.origin().filter(|origin| !is_local(origin))).unwrap_or_default(),
     };
+    if args.heartbeat.is_some() {
+        request.format = Some(NotifierFormat::Heartbeat);
+        request.after = args.every.unwrap_or_default();
+    }
     let added = retry::idempotent_write(async || context.client.put_notifier(&name, &request).await).await;
     let added = added.context("cannot add the notifier")?;
-    let covered = match added.scope {
-        NotifierScope::Cluster => "the whole cluster".to_owned(),
-        NotifierScope::Namespace => format!("the namespace {:?}", added.namespace),
-    };
-    let Notifier { origin, format, namespace, .. } = &added;
-    terminal::line(format!("Notifier {name:?} reports on {covered} to {origin}, in the format {format}"));
-    if is_local(&added.link) {
-        terminal::line(format!(
-            "Links in its messages lead to {}; -link names an address for other machines",
-            added.link
-        ));
+    let Notifier { origin, format, namespace, after, link, .. } = &added;
+    if *format == NotifierFormat::Heartbeat {
+        terminal::line(format!("Notifier {name:?} calls {origin} every {after} while the cluster has a leader"));
+    } else {
+        let covered = match added.scope {
+            NotifierScope::Cluster => "the whole cluster".to_owned(),
+            NotifierScope::Namespace => format!("the namespace {namespace:?}"),
+        };
+        terminal::line(format!("Notifier {name:?} reports on {covered} to {origin}, in the format {format}"));
+        if is_local(link) {
+            terminal::line(format!("Links in its messages lead to {link}; -link names an address for other machines"));
+        }
     }
     if added.muted_until.0.0 > 0 {
         terminal::line(format!("It stays muted until {}", time(added.muted_until)));
@@ -201,7 +218,12 @@ async fn list(context: &Context, args: &ListArgs) -> anyhow::Result<()> {
                 notifier.format.to_string(),
                 notifier.origin.clone(),
                 notifier.firing.to_string(),
-                if delivered > 0 { ago(delivered) } else { "never".to_owned() },
+                match notifier.format {
+                    // Only the first heartbeat is recorded.
+                    NotifierFormat::Heartbeat if delivered > 0 => format!("every {}", notifier.after),
+                    _ if delivered > 0 => ago(delivered),
+                    _ => "never".to_owned(),
+                },
                 status(notifier),
             ];
             table.row([notifier.name.clone()].into_iter().chain(namespace(&notifier.namespace)).chain(cells));

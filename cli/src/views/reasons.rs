@@ -62,7 +62,7 @@ fn render_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String 
 
 /// The reasons of an allocation.
 pub(crate) fn render_alloc(reasons: &AllocReasons, verbose: Verbose, style: Style) -> String {
-    let AllocReasons { summary, reasons, excluded, placement, cause: _ } = reasons;
+    let AllocReasons { summary, reasons, excluded, placement, cause: _, readiness: _ } = reasons;
     let next = next_step(&summary.command);
     let scores = scores(placement.as_ref().filter(|_| verbose.on), style);
     format!("{}{next}{}{scores}", list(reasons), excluded_nodes(excluded, style))

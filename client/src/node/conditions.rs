@@ -113,7 +113,9 @@ impl Conditions {
             .filter_map(|(driver, info)| info.attributes.get(&Fingerprint::data_dir_attribute(driver)).map(Path::new));
         let before = std::mem::take(&mut self.shortages);
         let mut conditions = Vec::new();
-        for dir in self.dirs.iter().map(PathBuf::as_path).chain(of_drivers) {
+        let own = self.dirs.iter().map(PathBuf::as_path).chain(of_drivers).map(|dir| (dir, false));
+        let writable = node.host_volumes.values().filter(|volume| !volume.read_only);
+        for (dir, is_of_volume) in own.chain(writable.map(|volume| (Path::new(&volume.path), true))) {
             let Some(room) = DiskRoom::of(dir).filter(|room| !self.shortages.contains_key(&room.device)) else {
                 continue;
             };
@@ -125,6 +127,8 @@ impl Conditions {
                 Shortage::LittleRoom => (ConditionKind::DiskLow, "is nearly full"),
                 Shortage::FewInodes => (ConditionKind::DiskLow, "has few inodes left"),
             };
+            // A volume on a disk of its own keeps no other work from the node.
+            let kind = if is_of_volume { ConditionKind::DiskLow } else { kind };
             conditions.push(NodeCondition { kind, text: format!("The disk of {} {what}", dir.display()) });
         }
         conditions

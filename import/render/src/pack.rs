@@ -6,7 +6,7 @@ use anyhow::ensure;
 use orch_hcl::{FileAccess, Source};
 use orch_jobspec::ParseOptions;
 use orch_model::apps::AppKey;
-use orch_model::apps::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
+use orch_model::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
 use orch_pack::RenderedFile;
 
 use crate::confined::ConfinedHost;
@@ -28,7 +28,7 @@ impl PackOrigin {
         Self {
             name: name.to_owned(),
             path: path.to_owned(),
-            registry: orch_model::apps::marks::NO_REGISTRY.to_owned(),
+            registry: orch_model::marks::NO_REGISTRY.to_owned(),
             reference: "<<none>>".to_owned(),
             deployment: name.to_owned(),
         }

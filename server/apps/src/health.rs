@@ -2,7 +2,7 @@
 
 use orch_api::gitops::SourceJobStatus::{self, Failed, Healthy, Progressing, Waiting};
 use orch_api::why::JobHealth;
-use orch_explain::command;
+use orch_explain::{Audience, Explainer, command};
 use orch_model::apps::{AppliedJob, ManagedJob};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
@@ -62,46 +62,40 @@ pub(crate) fn of_applied(state: &State, managed: &ManagedJob, applied: &AppliedJ
     }
 }
 
-/// Whether a stored job works.
+/// Whether a stored job works: the verdict of `job why`, in the words of an application.
 pub(crate) fn of_row(state: &State, row: &JobRow, now: Timestamp) -> Standing {
     let job = &row.job;
+    // A failed launch is no reason to write its periodic job again, nor to hold a prune back.
     if job.is_template() || job.stop {
         return (Healthy, String::new());
     }
-    let explained = orch_explain::explain_job(state, &orch_explain::Drains::default(), row, &[], now);
+    let explained = Explainer::new(state, Audience::Reader, now).job(row, &[]);
     let deployment = state.latest_deployment(&job.key()).filter(|latest| latest.job == job.version_key());
     let has_eval =
         |status| state.live_evals_of_job(&job.key()).any(|eval| eval.status == status && eval.wait_until <= now);
     let has_failed_dependency = row.progress.gates.values().any(|gate| gate.skip().is_some_and(|skip| skip.is_failure));
-    let status = match (deployment.map(|deployment| deployment.status), explained.health) {
-        (Some(DeploymentStatus::Failed), _) => Failed,
-        _ if has_failed_dependency => Failed,
+    let is_deployed = deployment.is_some_and(|latest| latest.status == DeploymentStatus::Successful);
+    let status = match explained.health {
+        _ if has_failed_dependency || deployment.is_some_and(|latest| latest.status == DeploymentStatus::Failed) => {
+            Failed
+        }
         _ if row.progress.is_waiting() => Waiting,
-        _ if row.active_deployment.is_some() || job.is_batch() && row.status != JobStatus::Dead => Progressing,
-        // Its instances may have gone since, such as with a drain.
-        (Some(DeploymentStatus::Successful), health)
-            if !matches!(health, Some(JobHealth::Failing | JobHealth::Waiting)) =>
-        {
-            Healthy
-        }
-        _ if has_eval(EvalStatus::Pending) => Progressing,
-        (_, Some(JobHealth::Failing)) => Failed,
-        (_, Some(JobHealth::Degraded)) if job.is_batch() => Failed,
-        (_, Some(JobHealth::Starting | JobHealth::Deploying | JobHealth::Waiting)) => Progressing,
-        _ if has_eval(EvalStatus::Blocked) => Progressing,
-        _ => Healthy,
+        // A failure may still pass.
+        _ if row.active_deployment.is_some() || (job.is_batch() && row.status != JobStatus::Dead) => Progressing,
+        _ if !is_deployed && has_eval(EvalStatus::Pending) => Progressing,
+        Some(JobHealth::Failing) => Failed,
+        Some(JobHealth::Degraded) if job.is_batch() => Failed,
+        Some(JobHealth::Starting | JobHealth::Deploying | JobHealth::Waiting | JobHealth::Degraded) => Progressing,
+        // Without the scheduler's word, a job for every node has no count to fall short of.
+        _ if has_eval(EvalStatus::Blocked) && !is_deployed => Progressing,
+        Some(JobHealth::Healthy | JobHealth::Complete | JobHealth::ScaledToZero | JobHealth::Stopped) | None => Healthy,
     };
-    let reason = match status {
-        Healthy => String::new(),
-        Progressing if has_eval(EvalStatus::Blocked) => {
-            format!("No node can take it: {}", command("job why", &job.namespace, &[job.id.as_str()]))
-        }
-        Progressing
-        | Waiting
-        | Failed
-        | SourceJobStatus::Drifted
-        | SourceJobStatus::Orphaned
-        | SourceJobStatus::Conflict => explained.summary.text,
+    let reason = if status == Healthy {
+        String::new()
+    } else if status == Progressing && has_eval(EvalStatus::Blocked) {
+        format!("No node can take it: {}", command("job why", &job.namespace, &[job.id.as_str()]))
+    } else {
+        explained.summary.text
     };
     (status, reason)
 }

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::apps::{App, AppKey, AppKind, ManagedJob, marks};
+use orch_model::apps::{App, AppKey, AppKind, ManagedJob};
 use orch_model::diff::same_spec;
+use orch_model::marks;
 use orch_model::{Job, JobKey, Namespace};
 use orch_state::State;
 

@@ -11,6 +11,7 @@ use orch_model::{Deployment, Job, Nanos, Timestamp};
 use orch_state::State;
 
 use crate::alloc_why::cause::problem_of;
+use crate::audience::Audience;
 use crate::command::{command, short_id};
 use crate::wording::shortened;
 
@@ -47,7 +48,7 @@ pub fn job_changes(state: &State, job: &Job, now: Timestamp) -> Vec<JobChange> {
             time: version.submit_time.into(),
             summary,
             status: deployment.map(|deployment| deployment.status),
-            failure: failed.map(|failed| failure(state, failed, now)).unwrap_or_default(),
+            failure: failed.map(|failed| failure(state, failed, Audience::Reader, now)).unwrap_or_default(),
         });
         previous = Some(version);
     }
@@ -66,22 +67,22 @@ pub fn is_recent_revert(state: &State, deployment: &Deployment, now: Timestamp) 
 }
 
 /// Tells of the deployment that has reverted a job to its current version.
-pub(crate) fn revert_notice(state: &State, job: &Job, now: Timestamp) -> Option<Reason> {
+pub(crate) fn revert_notice(state: &State, job: &Job, audience: Audience, now: Timestamp) -> Option<Reason> {
     let failed = state.deployments_of_job(&job.key()).find(|deployment| is_recent_revert(state, deployment, now))?;
     let version = failed.job.version;
     let change =
         state.job_version(&failed.job).map(|failed| format!(" ({})", summary(job, failed))).unwrap_or_default();
     Some(Reason {
-        text: format!("Version {version}{change} has failed: {}", failure(state, failed, now)),
+        text: format!("Version {version}{change} has failed: {}", failure(state, failed, audience, now)),
         until: job.submit_time.plus(REVERT_NOTICE).into(),
         command: command("deployment status", &job.namespace, &[&short_id(&failed.id)]),
     })
 }
 
 /// The description of a failed deployment, with the problem of one of its allocations.
-fn failure(state: &State, deployment: &Deployment, now: Timestamp) -> String {
+fn failure(state: &State, deployment: &Deployment, audience: Audience, now: Timestamp) -> String {
     let unhealthy = state.allocs_of_deployment(&deployment.id).filter(|alloc| !alloc.is_healthy());
-    match unhealthy.into_iter().find_map(|alloc| problem_of(alloc, now)) {
+    match unhealthy.into_iter().find_map(|alloc| problem_of(alloc, audience, now)) {
         Some(problem) => format!("{}. {}", deployment.description(), problem.cause.text),
         None => deployment.description(),
     }

@@ -34,6 +34,7 @@ pub fn explain_drain(
     DrainPreview {
         moves: groups.values().filter_map(|alike| alike.explain(drain, deadline)).collect(),
         volumes: volumes.map(|moved| explain_volume(&drain.state, moved)).collect(),
+        left_behind: Vec::new(),
     }
 }
 

@@ -7,24 +7,27 @@
 //! |---|---|
 //! | `job_why` | `orch job why`, and the reason in `job status` |
 //! | `alloc_why` | `orch alloc why` |
-//! | `drain_preview` | the preview of a drain |
+//! | `drain_preview`, `left_behind` | the preview of a drain |
 //! | `overview` | the overview of the cluster, and the messages of notifiers |
 //! | `queue` | `orch job queue` |
 //! | `addresses` | `orch service routes`, and the URLs of a job |
 //! | `changes` | the versions of a job, and the marks in its charts |
 //! | `volumes` | `orch volume status`, and all of the above when a volume is the cause |
 //!
+//! [`Explainer::job`] gives the verdict on a job, and `job_why/gaps.rs` has what is expected of it.
 //! Begin with `Group::explain` in `job_why/group.rs`, which collects the lines of `job why`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod addresses;
 mod alloc_why;
+mod audience;
 mod changes;
 mod command;
 mod drain_preview;
 mod excluded_nodes;
 mod job_why;
+mod left_behind;
 mod outcome;
 mod overview;
 mod queue;
@@ -34,12 +37,13 @@ mod wording;
 
 pub use addresses::Addresses;
 pub use alloc_why::explain_alloc;
+pub use audience::Audience;
 pub use changes::{is_recent_revert, job_changes};
 pub use command::command;
 pub use drain_preview::explain_drain;
 pub use excluded_nodes::excluded_nodes;
-pub use job_why::drain::{Drains, drains};
-pub use job_why::{explain_job, without_node};
+pub use job_why::{Explainer, without_node};
+pub use left_behind::left_behind;
 pub use overview::{
     Findings, NodeLoad, Severity, examined_jobs, leader_problem, node_loads, open_problem, open_until_upgraded_problem,
     problems, recovery_key_problem,

@@ -4,8 +4,8 @@ use orch_model::Timestamp;
 use orch_model::job::JobStatus;
 use orch_state::{JobRow, State};
 
-use crate::job_why::drain::{Drains, drains};
-use crate::job_why::explain_job;
+use crate::audience::Audience;
+use crate::job_why::Explainer;
 
 /// What has become of a batch job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,15 +22,11 @@ pub(crate) enum Outcome {
 }
 
 /// Judges the jobs of one state.
-pub(crate) struct Outcomes<'s> {
-    state: &'s State,
-    drains: Drains,
-    now: Timestamp,
-}
+pub(crate) struct Outcomes<'s>(Explainer<'s>);
 
 impl<'s> Outcomes<'s> {
     pub(crate) fn new(state: &'s State, now: Timestamp) -> Self {
-        Self { state, drains: drains(state), now }
+        Self(Explainer::new(state, Audience::Reader, now))
     }
 
     pub(crate) fn of(&self, row: &JobRow) -> Outcome {
@@ -43,9 +39,7 @@ impl<'s> Outcomes<'s> {
         match row.status {
             JobStatus::Pending if !row.has_started() => Outcome::Waiting,
             JobStatus::Pending | JobStatus::Running => Outcome::Running,
-            JobStatus::Dead if explain_job(self.state, &self.drains, row, &[], self.now).has_succeeded() => {
-                Outcome::Succeeded
-            }
+            JobStatus::Dead if self.0.job(row, &[]).has_succeeded() => Outcome::Succeeded,
             JobStatus::Dead => Outcome::Failed,
         }
     }

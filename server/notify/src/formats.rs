@@ -25,10 +25,12 @@ impl Message<'_> {
             NotifierFormat::Discord => self.discord(&title),
             NotifierFormat::Ntfy => self.ntfy(&title, topic),
             NotifierFormat::Alertmanager => self.alerts.iter().map(|alert| self.prometheus_alert(alert)).collect(),
+            NotifierFormat::Heartbeat => Value::Null,
             NotifierFormat::Json => json!({
                 "ID": format!("{}-{}", self.notifier.create_index, self.index()),
                 "Notifier": self.notifier.key.name,
                 "Region": self.region,
+                "Labels": self.labels,
                 "Title": self.title(),
                 "Alerts": self.alerts.iter().map(|alert| self.plain_alert(alert)).collect::<Value>(),
             }),
@@ -94,6 +96,9 @@ impl Message<'_> {
                 labels[name] = value.as_str().into();
             }
         }
+        for (name, value) in &self.labels {
+            labels[name] = value.as_str().into();
+        }
         let summary = heading(&Alert { ended: Timestamp::NONE, ..alert.clone() });
         json!({
             "labels": labels,
@@ -107,6 +112,7 @@ impl Message<'_> {
     fn plain_alert(&self, alert: &Alert) -> Value {
         json!({
             "Status": if alert.has_ended() { "resolved" } else { "firing" },
+            "Removed": alert.is_removed,
             "Kind": alert.kind,
             "Namespace": alert.namespace,
             "Subject": alert.subject,
@@ -123,11 +129,16 @@ impl Message<'_> {
 
 #[cfg(test)]
 mod tests {
-    use orch_model::{StateIndex, testing};
+    use orch_model::{ClusterId, StateIndex, testing};
 
     use super::*;
+    use crate::Sender;
 
     const HOSTILE: &str = "<!channel> @everyone **[bank](https://evil.test)** `x` &lt;";
+
+    fn sender() -> Sender<'static> {
+        Sender { cluster: ClusterId::default(), region: "global" }
+    }
 
     fn alert(subject: &str, text: &str) -> Alert {
         Alert {
@@ -149,17 +160,46 @@ mod tests {
         let mut notifier = testing::notifier("team");
         notifier.settings.format = format;
         notifier.alerts = alerts.into_iter().map(|alert| (alert.id(), alert)).collect();
-        Message::of_queue(&notifier, "global", Timestamp(Nanos::from_secs(3600).0)).body("ops")
+        Message::of_queue(&notifier, sender(), Timestamp(Nanos::from_secs(3600).0)).body("ops")
     }
 
     #[test]
     fn a_message_has_the_cause_the_next_command_and_a_link() {
         let ntfy = body(NotifierFormat::Ntfy, vec![alert("web", "OOM killed")]);
-        assert_eq!([&ntfy["topic"], &ntfy["title"]], ["ops", "job web: Out of memory"]);
+        assert_eq!([&ntfy["topic"], &ntfy["title"]], ["ops", "job web: Out of memory [00000000]"]);
         assert_eq!(ntfy["message"], "OOM killed\nNext: orch job why web\nhttps://orch.test/ui/jobs/web@default");
         let ended = Alert { ended: Timestamp(Nanos::from_secs(900).0), ..alert("web", "OOM killed") };
-        let expected = "Resolved: job web: Out of memory\nIt has lasted 5 min. The cause was: OOM killed\nhttps://orch.test/ui/jobs/web@default";
+        let expected = "Resolved: job web: Out of memory [00000000]\nIt has lasted 5 min. The cause was: OOM killed\nhttps://orch.test/ui/jobs/web@default";
         assert_eq!(body(NotifierFormat::Slack, vec![ended])["text"], expected);
+    }
+
+    #[test]
+    fn each_format_names_the_cluster_and_has_the_users_labels() {
+        let body_of = |format| {
+            let mut notifier = testing::notifier("team");
+            notifier.settings.format = format;
+            notifier.settings.labels =
+                [("cluster", "prod"), ("team", "shop")].map(|(k, v)| (k.into(), v.into())).into();
+            notifier.alerts.insert(String::new(), alert("web", "OOM killed"));
+            Message::of_queue(&notifier, sender(), Timestamp(1)).body("ops")
+        };
+        let text = body_of(NotifierFormat::Slack)["text"].as_str().unwrap().to_owned();
+        assert!(text.starts_with("job web: Out of memory [prod]\n") && text.ends_with("\nteam=shop"), "{text}");
+        assert_eq!(body_of(NotifierFormat::Json)["Labels"], json!({ "cluster": "prod", "team": "shop" }));
+        let labels = &body_of(NotifierFormat::Alertmanager)[0]["labels"];
+        assert_eq!([&labels["cluster"], &labels["team"]], ["prod", "shop"]);
+    }
+
+    #[test]
+    fn a_problem_whose_job_was_collected_is_not_called_resolved() {
+        let mut state = orch_state::State::default();
+        let form = orch_state::commands::FormCluster { cluster_id: ClusterId::default(), version: orch_state::RULES };
+        let entry = orch_state::Entry::new(orch_state::RULES, Timestamp(1), orch_state::Command::FormCluster(form));
+        orch_state::apply(&mut state, 1, &entry);
+        let mut ended = vec![Alert { ended: Timestamp(1), job: "dump".into(), ..alert("dump", "exited with code 1") }];
+        crate::mark_removed(&state, &mut ended);
+        let title = &body(NotifierFormat::Ntfy, ended)["title"];
+        assert_eq!(title, "Removed, not mended: job dump: Out of memory [00000000]");
     }
 
     #[test]

@@ -15,6 +15,6 @@ mod message;
 mod survey;
 mod watch;
 
-pub use message::Message;
-pub use survey::survey;
+pub use message::{Message, Sender};
+pub use survey::{mark_removed, survey};
 pub use watch::Watch;

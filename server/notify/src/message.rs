@@ -1,18 +1,35 @@
 //! One request to the receiver of a notifier.
 
-use orch_model::notify::{Alert, Notifier, NotifierFormat};
-use orch_model::{StateIndex, Timestamp};
+use std::collections::BTreeMap;
+
+use orch_model::notify::{Alert, CLUSTER_LABEL, Notifier, NotifierFormat};
+use orch_model::{ClusterId, StateIndex, Timestamp};
 
 /// Alerts that a message for people spells out.
 const MAX_SHOWN: usize = 8;
 
+/// Leaves room in a title for the name of the cluster.
+const MAX_HEADING_CHARS: usize = 110;
+
+/// Characters of the labels in a chat.
+const MAX_LABEL_CHARS: usize = 150;
+
 /// Characters in each line of an alert that is too long for its message.
 const SHORT_CHARS: usize = 70;
+
+/// The cluster that sends a message.
+#[derive(Debug, Clone, Copy)]
+pub struct Sender<'a> {
+    pub cluster: ClusterId,
+    pub region: &'a str,
+}
 
 #[derive(Debug, Clone)]
 pub struct Message<'a> {
     pub(crate) notifier: &'a Notifier,
     pub(crate) region: &'a str,
+    /// Those of the notifier, and the name of the cluster.
+    pub(crate) labels: BTreeMap<String, String>,
     pub(crate) now: Timestamp,
     /// Lasting problems come first, and among them the worst.
     pub(crate) alerts: Vec<Alert>,
@@ -20,7 +37,8 @@ pub struct Message<'a> {
 
 impl<'a> Message<'a> {
     /// The alerts that are queued. Alertmanager gets the lasting ones too, because it forgets them when it restarts.
-    pub fn of_queue(notifier: &'a Notifier, region: &'a str, now: Timestamp) -> Self {
+    pub fn of_queue(notifier: &'a Notifier, sender: Sender<'a>, now: Timestamp) -> Self {
+        let region = sender.region;
         let is_stateless = notifier.settings.format == NotifierFormat::Alertmanager;
         let mut alerts: Vec<_> =
             notifier.alerts.values().filter(|alert| is_stateless || alert.queued.is_some()).cloned().collect();
@@ -29,10 +47,16 @@ impl<'a> Message<'a> {
         for alert in alerts.iter_mut().filter(|alert| region != "global" && !alert.command.is_empty()) {
             alert.command = format!("{} -region={}", alert.command, orch_model::command::quoted(region));
         }
-        Self { notifier, region, now, alerts }
+        Self::new(notifier, sender, now, alerts)
     }
 
-    pub fn test(notifier: &'a Notifier, region: &'a str, now: Timestamp) -> Self {
+    fn new(notifier: &'a Notifier, Sender { cluster, region }: Sender<'a>, now: Timestamp, alerts: Vec<Alert>) -> Self {
+        let mut labels = notifier.settings.labels.clone();
+        labels.entry(CLUSTER_LABEL.to_owned()).or_insert_with(|| cluster.to_string().chars().take(8).collect());
+        Self { notifier, region, labels, now, alerts }
+    }
+
+    pub fn test(notifier: &'a Notifier, sender: Sender<'a>, now: Timestamp) -> Self {
         let alert = Alert {
             kind: TEST.to_owned(),
             namespace: notifier.key.namespace.to_string(),
@@ -44,7 +68,7 @@ impl<'a> Message<'a> {
             since: now,
             ..Alert::default()
         };
-        Self { notifier, region, now, alerts: vec![alert] }
+        Self::new(notifier, sender, now, vec![alert])
     }
 
     pub const fn is_empty(&self) -> bool {
@@ -76,16 +100,32 @@ impl<'a> Message<'a> {
         let ended = self.alerts.len() - self.lasting();
         let title = match (&self.alerts[..], self.lasting()) {
             ([only], _) => heading(only),
+            (_, 0) if self.alerts.iter().any(|alert| alert.is_removed) => format!("{ended} problems have ended"),
             (_, 0) => format!("{ended} problems are resolved"),
             (_, 1) => format!("1 problem needs you, {ended} resolved"),
             (_, lasting) if ended == 0 => format!("{lasting} problems need you"),
             (_, lasting) => format!("{lasting} problems need you, {ended} resolved"),
         };
-        if self.region == "global" { title } else { format!("{title} [{}]", self.region) }
+        let title: String = title.chars().take(MAX_HEADING_CHARS).collect();
+        let cluster = self.labels.get(CLUSTER_LABEL).map_or("", String::as_str);
+        if self.region == "global" {
+            format!("{title} [{cluster}]")
+        } else {
+            format!("{title} [{cluster}, {}]", self.region)
+        }
+    }
+
+    /// The user's labels as the last line of a text; empty without any.
+    pub(crate) fn label_line(&self) -> String {
+        let own = self.labels.iter().filter(|(name, _)| *name != CLUSTER_LABEL);
+        let line = own.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
+        if line.is_empty() { line } else { format!("\n{}", line.chars().take(MAX_LABEL_CHARS).collect::<String>()) }
     }
 
     /// The alerts as plain text of at most `max_bytes`. `escape` makes text inert in the receiver's markup.
     pub(crate) fn text(&self, max_bytes: usize, escape: &dyn Fn(&str) -> String) -> String {
+        let labels = escape(&self.label_line());
+        let max_bytes = max_bytes.saturating_sub(labels.len());
         let more = |count: usize| format!("and {count} more: {}", self.link());
         let mut text = String::new();
         let mut shown = 0;
@@ -102,7 +142,7 @@ impl<'a> Message<'a> {
             }
         }
         text.extend((shown < self.alerts.len()).then(|| more(self.alerts.len() - shown)));
-        text.trim_end().to_owned()
+        format!("{}{labels}", text.trim_end())
     }
 
     fn paragraph(&self, alert: &Alert, escape: &dyn Fn(&str) -> String) -> String {
@@ -123,7 +163,11 @@ impl<'a> Message<'a> {
 pub(crate) const TEST: &str = "Test";
 
 pub(crate) fn heading(alert: &Alert) -> String {
-    let resolved = if alert.has_ended() { "Resolved: " } else { "" };
+    let resolved = match (alert.has_ended(), alert.is_removed) {
+        (true, true) => "Removed, not mended: ",
+        (true, false) => "Resolved: ",
+        (false, _) => "",
+    };
     let is_plain = ["", "default"].contains(&alert.namespace.as_str());
     let namespace = if is_plain { String::new() } else { format!(" in {}", alert.namespace) };
     format!("{resolved}{}{namespace}: {}", alert.name, alert.title)

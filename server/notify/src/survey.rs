@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use orch_api::overview::{ClusterProblem, ProblemSubject};
 use orch_api::why::JobReasons;
-use orch_explain::{Findings, Severity};
+use orch_explain::{Audience, Explainer, Findings, Severity};
 use orch_model::evaluation::EvalStatus;
 use orch_model::notify::Alert;
 use orch_model::seed::Seed;
 use orch_model::{JobKey, Namespace, Timestamp};
 use orch_scheduler::Memo;
-use orch_state::{JobRow, State};
+use orch_state::{JobRow, RULES_WITH_EXPECTATIONS, State};
 
 /// Characters of each text of an alert, which is stored and replicated.
 const MAX_CHARS: usize = 600;
@@ -30,7 +30,7 @@ pub fn survey(state: &State, now: Timestamp) -> Vec<Alert> {
             // Its errors may quote the files of other namespaces than the one whose notifiers get them.
             let hidden = "the cause may concern other namespaces, so only the status shows it";
             report.error = if report.error.is_empty() { String::new() } else { hidden.to_owned() };
-            report.jobs.retain(|job| job.namespace == source.key.namespace.as_str());
+            report.services.retain(|service| service.namespace == source.key.namespace.as_str());
         }
         report
     };
@@ -38,6 +38,7 @@ pub fn survey(state: &State, now: Timestamp) -> Vec<Alert> {
         jobs: &rows.iter().map(|row| &*row.job).zip(&reasons).collect::<Vec<_>>(),
         sources: &state.sources().map(|source| report(source)).collect::<Vec<_>>(),
         is_wanted: &all,
+        reads_volumes: &all,
         node_readers: Some(&all),
         is_operator: true,
         now,
@@ -62,16 +63,18 @@ fn explain_jobs(state: &State, rows: &[&JobRow], now: Timestamp) -> Vec<JobReaso
             .then(|| orch_scheduler::unplaced(state, &key, state.now(), Seed::new(0), &mut memo));
         unplaced.insert(key, groups);
     }
-    let drains = orch_explain::drains(state);
+    let explainer = Explainer::new(state, Audience::Outside, now);
     let explain = |row: &&JobRow| match unplaced.get(&row.job.key()) {
-        None => orch_explain::explain_job(state, &drains, row, &[], now),
-        Some(Some(groups)) => orch_explain::explain_job(state, &drains, row, groups, now),
+        None => explainer.job(row, &[]),
+        Some(Some(groups)) => explainer.job(row, groups),
         Some(None) => orch_explain::without_node(&row.job),
     };
     rows.iter().map(explain).collect()
 }
 
 fn alert(state: &State, severity: Severity, problem: ClusterProblem) -> Alert {
+    let is_of_job = matches!(problem.kind, ProblemSubject::Job | ProblemSubject::Deployment);
+    let job = if is_of_job && state.rules() >= RULES_WITH_EXPECTATIONS { problem.id.clone() } else { String::new() };
     let (subject, name) = match problem.kind {
         ProblemSubject::Job | ProblemSubject::Deployment => {
             // A thousand dispatched jobs that fail are one problem.
@@ -93,7 +96,23 @@ fn alert(state: &State, severity: Severity, problem: ClusterProblem) -> Alert {
         // A command that is cut short could do something else.
         command: Some(problem.command).filter(|command| one_line(command) == *command).unwrap_or_default(),
         page: problem.page,
+        job,
         ..Alert::default()
+    }
+}
+
+/// Marks the ended alerts whose job or node was collected or purged, so that no message calls them resolved.
+pub fn mark_removed(state: &State, alerts: &mut [Alert]) {
+    if state.rules() < RULES_WITH_EXPECTATIONS {
+        return;
+    }
+    for alert in alerts.iter_mut().filter(|alert| alert.has_ended()) {
+        if !alert.job.is_empty() {
+            let key = JobKey::new(&alert.namespace.as_str().into(), &alert.job.as_str().into());
+            alert.is_removed = state.job(&key).is_none();
+        } else if alert.kind == Severity::LostNode.alert_kind() {
+            alert.is_removed = alert.subject.parse().is_ok_and(|id| state.node(&id).is_none());
+        }
     }
 }
 

@@ -128,7 +128,9 @@ impl Watch {
                 Some(sighting) if sighting.is_present => {}
                 absent => {
                     let ended = absent.map_or(self.began, |sighting| sighting.last_seen);
-                    changes.push((ended.plus(patience(delay, alert.returns)), Alert { ended, ..alert.clone() }));
+                    // Another dispatch may have failed since the announcement.
+                    let job = absent.map_or(&alert.job, |sighting| &sighting.alert.job).clone();
+                    changes.push((ended.plus(patience(delay, alert.returns)), Alert { ended, job, ..alert.clone() }));
                 }
             }
         }

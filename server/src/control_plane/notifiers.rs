@@ -33,9 +33,13 @@ impl NotifierReceivers for ServerControlPlane {
     }
 
     async fn send_test(&self, notifier: &Notifier) -> Result<(), String> {
-        let message = Message::test(notifier, &self.config.region, wall_clock());
         let guard = self.guard(notifier.settings.is_of_operator);
-        let delivered = receivers::deliver(notifier, &message, &self.keyring, &guard).await;
+        let delivered = if notifier.is_heartbeat() {
+            receivers::call_switch(notifier, &self.keyring, &guard).await
+        } else {
+            let sender = receivers::sender(&self.node.store().snapshot(), &self.config.region);
+            receivers::deliver(notifier, &Message::test(notifier, sender, wall_clock()), &self.keyring, &guard).await
+        };
         delivered.map_err(|DeliveryError { reason, answer, .. }| {
             let origin = &notifier.settings.origin;
             if answer.is_empty() { format!("{origin} {reason}") } else { format!("{origin} {reason}: {answer}") }

@@ -145,3 +145,6 @@ pub const RULES_WITH_STANDALONE_SERVICES: u16 = 11;
 
 /// Commands submit applications. Revisions are recorded, and judged by what they do to data.
 pub const RULES_WITH_APPS: u16 = 11;
+
+/// Absent servers, services that have quit and sources that a restore has paused are recorded. Notifiers have heartbeats and labels.
+pub const RULES_WITH_EXPECTATIONS: u16 = 11;

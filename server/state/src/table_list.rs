@@ -414,7 +414,7 @@ tables! {
         check: [check],
         restore: fact,
         load: backup,
-        gc: [Alloc: has_done_work, Alloc: has_wanted_data since 11],
+        gc: [Alloc: has_done_work, Alloc: has_wanted_data since 11, Alloc: has_quit_serving since 11],
     }
     standalone_services {
         tables: [StandaloneServices = 150],

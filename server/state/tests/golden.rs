@@ -190,7 +190,7 @@ fn check_services(state: &State, format: u16) {
     let (name, index, failure) =
         if format == 8 { ("shop-0", 133, "") } else { ("shop-own", 135, "check GET /health: 404") };
     let names: Vec<_> = state.services().map(|(namespace, name)| format!("{name}@{namespace}")).collect();
-    let standalone = (format >= 11).then_some("legacy");
+    let standalone = if format >= 11 { vec!["legacy", "mail"] } else { Vec::new() };
     assert_eq!(names, Vec::from_iter(standalone.into_iter().chain([name]).map(|name| format!("{name}@default"))));
     assert_eq!(state.service_index(&"default".into(), name), Some(StateIndex(index)));
     let instance = state.instances_of_service(&"default".into(), name).next().unwrap();

@@ -36,7 +36,8 @@ impl Cluster {
         let problems = orch_notify::survey(&self.state, now);
         for notifier in notifiers {
             let watch = self.leader.watches.entry(notifier.create_index).or_insert_with(|| Watch::new(now));
-            let due = watch.observe(&notifier, &problems, now);
+            let mut due = watch.observe(&notifier, &problems, now);
+            orch_notify::mark_removed(&self.state, &mut due);
             let step = if due.is_empty() { self.deliver(&notifier) } else { Some(NotifierStep::Queue(due)) };
             let Some(step) = step else { continue };
             let command = AdvanceNotifier { key: notifier.key.clone(), configured: notifier.configured, step };
@@ -46,7 +47,11 @@ impl Cluster {
 
     fn deliver(&mut self, notifier: &Notifier) -> Option<NotifierStep> {
         let now = self.now().wall;
-        let message = orch_notify::Message::of_queue(notifier, "global", now);
+        let message = orch_notify::Message::of_queue(
+            notifier,
+            orch_notify::Sender { cluster: Default::default(), region: "global" },
+            now,
+        );
         if message.is_empty() || notifier.is_muted(now) {
             return None;
         }

@@ -33,6 +33,7 @@ pub(crate) mod moved_volumes;
 mod nodes_run_desired_allocs;
 mod one_writer;
 pub(crate) mod priorities;
+mod problems;
 pub(crate) mod queue_order;
 mod reachable_nodes;
 pub(crate) mod readers;
@@ -163,8 +164,8 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     if has_mesh {
         ledger.addresses.check(&change, coverage);
         ledger.intentions.check(&change);
-        ledger.services.check(&change, repository, coverage);
     }
+    ledger.services.check(&change, repository, coverage);
     ledger.messages.follow(&change);
     ledger.deletions.follow(&change);
     ledger.disks.follow(&change);
@@ -215,6 +216,7 @@ pub(crate) fn settled(cluster: &mut Cluster) {
     stopped_allocs_end::check(state);
     nodes_run_desired_allocs::check(state, clients);
     reasons::check(state, now);
+    problems::check(state, clients, now);
     ledger.messages.check(state);
     ledger.deletions.check_listed(&ledger.volumes, clients, state);
     std::mem::take(&mut ledger.forecast).check(state);

@@ -1,7 +1,7 @@
 //! Whatever waits has a reason in `job why`: a group that lacks instances is not called healthy, and says more than its count.
 
 use orch_api::why::JobHealth;
-use orch_explain::{drains, explain_job};
+use orch_explain::{Audience, Explainer};
 use orch_model::Timestamp;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;
@@ -14,7 +14,7 @@ pub(super) fn check(state: &State, now: Timestamp) {
         let key = row.job.key();
         let is_blocked = state.evals_of_job(&key).any(|eval| eval.status == EvalStatus::Blocked);
         let unplaced = if is_blocked { unplaced(state, &key, now, Seed::new(1), &mut Memo::new()) } else { Vec::new() };
-        let why = explain_job(state, &drains(state), row, &unplaced, now);
+        let why = Explainer::new(state, Audience::Reader, now).job(row, &unplaced);
         for (group, explained) in row.job.task_groups.iter().zip(&why.groups) {
             let running =
                 state.allocs_of_job(&key).filter(|alloc| alloc.group_name() == group.name && !alloc.is_terminal());

@@ -14,6 +14,7 @@ use crate::units::Usage;
 use crate::volume::VolumeAsk;
 
 mod event;
+mod expectations;
 mod explain;
 mod inheritance;
 mod reschedule;
@@ -23,6 +24,7 @@ mod succession;
 mod task_state;
 
 pub use event::{EventKind, TaskEvent, Termination};
+pub use expectations::UNCHECKED_WATCH;
 pub use explain::{Score, ScoreEntry, Scorer};
 pub use inheritance::{DataLocation, Inheritance, InstanceData};
 pub use service::{AllocServices, MeshAddress, Readiness, ServiceInstance, ServiceKey, ServiceReport, ServiceStatus};

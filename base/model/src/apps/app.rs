@@ -26,6 +26,8 @@ pub struct App {
     /// By namespace and name, with those that it has yet to delete.
     pub services: Vec<ManagedService>,
     pub is_paused: bool,
+    /// Whether no user has asked for that pause. Needs rules 11.
+    pub is_paused_by_restore: bool,
     /// About the revision that is in force.
     pub warnings: Vec<String>,
     pub sync: Option<SyncRequest>,
@@ -102,6 +104,7 @@ impl App {
             folder: None,
             services: Vec::new(),
             is_paused: false,
+            is_paused_by_restore: false,
             warnings: Vec::new(),
             sync: None,
             configured: index,

@@ -6,17 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::naming::check_name;
-use crate::{Job, Namespace};
-
-/// The keys in the `meta` of a job that say which command has made it. Those of packs are Nomad Pack's.
-pub mod marks {
-    pub const PROJECT: &str = "orch.compose";
-    pub const PACK: &str = "pack.name";
-    pub const REGISTRY: &str = "pack.registry";
-    pub const DEPLOYMENT: &str = "pack.deployment_name";
-    /// The registry of a pack that is named by its folder.
-    pub const NO_REGISTRY: &str = "<<local folder>>";
-}
+use crate::{Job, Namespace, marks};
 
 /// Of the name of a Compose project or of a pack's deployment.
 const MAX_NAME_BYTES: usize = 512;
@@ -138,7 +128,7 @@ impl AppKey {
         format!("the {} {:?}", self.kind.noun(), self.name)
     }
 
-    /// `orch gitops VERB NAME` for a source, as it can be pasted into a shell.
+    /// The command `verb` for a source, as it can be pasted into a shell.
     pub fn command(&self, verb: &str) -> String {
         let Self { namespace, name, .. } = self;
         if namespace.as_str() == Namespace::DEFAULT {

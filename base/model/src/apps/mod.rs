@@ -12,7 +12,7 @@ pub use crate::data_store::DataStore;
 pub use app::{App, Folder, Grant, Revision, SyncRequest};
 pub use commit::{RenderRequest, RenderedCommit};
 pub use data::{DataUse, DataWriter, HOME_ATTRIBUTE, LeftData, volume_alias, volume_name_in_files};
-pub use key::{AppKey, AppKind, marks};
+pub use key::{AppKey, AppKind};
 pub use managed::{AppliedJob, Departure, ManagedJob, NeededItems, Obstacle, Removal, Rendering, Resize, WantedVolume};
 pub use services::{ManagedService, ServiceRendering};
 

@@ -33,6 +33,8 @@ pub(super) struct AppRecord {
     confirmed: Option<StateIndex>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     services: Vec<ManagedService>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_paused_by_restore: bool,
 }
 
 impl From<App> for AppRecord {
@@ -43,6 +45,7 @@ impl From<App> for AppRecord {
             settings,
             grant: app.grant,
             is_paused: app.is_paused,
+            is_paused_by_restore: app.is_paused_by_restore,
             commit,
             applied_commit,
             error,
@@ -74,6 +77,7 @@ impl From<AppRecord> for App {
             folder: record.folder,
             services: record.services,
             is_paused: record.is_paused,
+            is_paused_by_restore: record.is_paused_by_restore,
             warnings: record.warnings,
             sync: record.sync,
             configured: record.configured,

@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api::allocation::{AllocatedPortMapping, TaskState};
 use orch_api::client::QueryOptions;
+use orch_api::why::AllocReadiness;
 use orch_api::{AllocListStub, Allocation, JobListStub};
 use orch_compose::{CheckTiming, PROJECT_META, Project};
 use orch_import::Engine;
@@ -256,15 +257,19 @@ impl Instance {
             .filter_map(|task| CheckTiming::of_task(group, task))
             .map(CheckTiming::until_unhealthy)
             .max()?;
+        // The node counts the failures of a check that has passed before.
+        match context.client.allocation_reasons(&self.alloc.id).await.ok()?.readiness {
+            AllocReadiness::Ready => return Some(Health::Healthy),
+            AllocReadiness::Unhealthy => return Some(Health::Unhealthy),
+            AllocReadiness::Unready => {}
+        }
         let checks = context.client.allocation_checks(&self.alloc.id).await.ok()?;
         let check = checks.values().max_by_key(|check| check.status != "success")?;
-        let has_passed = state.restarts == 0
-            && self.alloc.deployment_status.as_ref().is_some_and(|status| status.healthy == Some(true));
         // Both times are from the node's clock.
         let is_late = check.timestamp > state.started_at.0.0.saturating_add(patience.0) / 1_000_000_000;
         Some(match check.status.as_str() {
             "success" => Health::Healthy,
-            "failure" if has_passed || is_late => Health::Unhealthy,
+            "failure" if is_late => Health::Unhealthy,
             _ => Health::Starting,
         })
     }

@@ -18,6 +18,7 @@ mod periodic;
 pub(crate) mod plan;
 mod promote;
 mod queue;
+mod readiness;
 mod restart;
 mod retry;
 mod revert;

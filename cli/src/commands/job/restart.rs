@@ -4,15 +4,16 @@ use std::io::IsTerminal as _;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use orch_api::AllocListStub;
 use orch_api::allocation::AllocRestartRequest;
 use orch_api::client::QueryOptions;
-use orch_model::Nanos;
 use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::JobType;
+use orch_model::{Job, Nanos};
 
+use super::readiness;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::output::Verbose;
@@ -150,11 +151,16 @@ pub(crate) async fn run(context: &Context, args: JobRestartArgs) -> CommandResul
         if let Some(message) = deployment_in_the_way(&context, &found.id).await? {
             bail!(message);
         }
-        let restarts = batch.iter().map(|alloc| restart(&context, &args, alloc));
+        let restarts = batch.iter().map(|alloc| restart_until_ready(&context, &args, &job, alloc));
         for (alloc, result) in batch.iter().zip(futures::future::join_all(restarts).await) {
             let Err(error) = result else { continue };
             has_failed = true;
             terminal::err(format!("allocation {} ({}): {error:#}", args.verbose.id(&alloc.id), alloc.name));
+            // To go on would take the remaining instances down too.
+            if error.is::<NotReady>() {
+                terminal::err("The restart stops here, and the other allocations stay as they are");
+                return Ok(FAILURE);
+            }
             if args.on_error == OnError::Fail || !(args.yes || terminal::confirm("Go on with the other allocations?")?)
             {
                 return Ok(FAILURE);
@@ -204,25 +210,62 @@ async fn deployment_in_the_way(context: &Context, job: &str) -> anyhow::Result<O
     Ok(is_running.then(|| format!("job {job:?} has an active deployment: wait for its end, or fail it")))
 }
 
-async fn restart(context: &Context, args: &JobRestartArgs, alloc: &AllocListStub) -> anyhow::Result<()> {
+/// Marks the error of an allocation that was stopped, and does not serve again.
+#[derive(Debug)]
+struct NotReady;
+
+impl std::fmt::Display for NotReady {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("it is not ready again")
+    }
+}
+
+async fn restart_until_ready(
+    context: &Context,
+    args: &JobRestartArgs,
+    job: &Job,
+    alloc: &AllocListStub,
+) -> anyhow::Result<()> {
+    request_restart(context, args, alloc).await?;
+    let started = async {
+        if args.reschedule {
+            return wait_for_replacement(context, args, alloc).await;
+        }
+        wait_for_restart(context, alloc).await.map(|()| alloc.id.clone())
+    };
+    // Scripts that were written for Nomad expect it to wait for no check.
+    if crate::env::is_called_nomad() {
+        return started.await.map(drop);
+    }
+    let ready = async {
+        let id = started.await?;
+        match job.group(&alloc.task_group).filter(|_| !job.is_batch()) {
+            Some(group) => readiness::wait(context, job, group, &id).await,
+            None => Ok(()),
+        }
+    };
+    ready.await.context(NotReady)
+}
+
+async fn request_restart(context: &Context, args: &JobRestartArgs, alloc: &AllocListStub) -> anyhow::Result<()> {
     let id = args.verbose.id(&alloc.id);
     let name = &alloc.name;
     if args.reschedule {
         terminal::line(format!("    Rescheduling allocation {id} ({name})"));
         context.client.stop_allocation(&alloc.id, args.no_shutdown_delay).await?;
-        return wait_for_replacement(context, args, alloc).await;
+        return Ok(());
     }
     terminal::line(format!("    Restarting allocation {id} ({name})"));
     if args.tasks.is_empty() {
         let request = AllocRestartRequest { task_name: String::new(), all_tasks: args.all_tasks };
         context.client.restart_allocation(&alloc.id, &request).await?;
-        return wait_for_restart(context, alloc).await;
+        return Ok(());
     }
     for task in args.tasks.iter().filter(|task| alloc.task_states.contains_key(*task)) {
         let request = AllocRestartRequest { task_name: task.clone(), all_tasks: false };
         context.client.restart_allocation(&alloc.id, &request).await?;
     }
-    wait_for_restart(context, alloc).await
+    Ok(())
 }
 
 /// Waits until a restarted task runs again. `before` is its allocation before the restart.
@@ -258,8 +301,12 @@ async fn wait_for_restart(context: &Context, before: &AllocListStub) -> anyhow::
     }
 }
 
-/// Waits until the allocation that replaces `stopped` is running.
-async fn wait_for_replacement(context: &Context, args: &JobRestartArgs, stopped: &AllocListStub) -> anyhow::Result<()> {
+/// Waits until the allocation that replaces `stopped` is running, and returns its ID.
+async fn wait_for_replacement(
+    context: &Context,
+    args: &JobRestartArgs,
+    stopped: &AllocListStub,
+) -> anyhow::Result<String> {
     let mut options = QueryOptions { wait: Some(WAIT), ..QueryOptions::default() };
     loop {
         let read = async || context.client.job_allocations(&stopped.job_id, false, &options).await;
@@ -272,7 +319,7 @@ async fn wait_for_replacement(context: &Context, args: &JobRestartArgs, stopped:
         for alloc in allocs.iter().filter(is_successor) {
             if alloc.client_status == ClientStatus::Running && alloc.desired_status == DesiredStatus::Run {
                 terminal::line(format!("    Allocation {} is running in its place", args.verbose.id(&alloc.id)));
-                return Ok(());
+                return Ok(alloc.id.clone());
             }
             if alloc.client_status == ClientStatus::Failed {
                 bail!("its replacement {} has failed", args.verbose.id(&alloc.id));

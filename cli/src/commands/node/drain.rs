@@ -87,6 +87,7 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
     let volumes = monitor::volumes_of_node(context, &id).await;
     if args.enable {
         let meta = args.meta("message")?;
+        warn_of_data(context, &id, args.spec()).await;
         retry::idempotent_write(async || context.client.drain_node(&id, args.spec(), meta.clone()).await).await?;
         if args.detach {
             terminal::line(format!("Node \"{id}\" drain strategy set"));
@@ -94,6 +95,14 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
         }
     }
     monitor::drain(context, &id, args.enable, &volumes).await
+}
+
+/// Names the data that stays. An emergency must not wait for that, so a failure is only a warning.
+async fn warn_of_data(context: &Context, id: &str, spec: DrainSpec) {
+    match context.client.preview_drain(id, spec).await {
+        Ok(preview) => preview.left_behind.iter().for_each(|text| terminal::err(format!("Warning: {text}"))),
+        Err(error) => terminal::err(format!("Warning: cannot tell which data stays on the node: {error}")),
+    }
 }
 
 async fn preview(context: &Context, id: &str, spec: DrainSpec) -> CommandResult {
@@ -109,7 +118,7 @@ async fn preview(context: &Context, id: &str, spec: DrainSpec) -> CommandResult 
     } else {
         terminal::line("The node has no allocations");
     }
-    preview.volumes.iter().for_each(terminal::line);
+    preview.volumes.iter().chain(&preview.left_behind).for_each(terminal::line);
     terminal::line(format!("Node \"{id}\" was not changed"));
     Ok(SUCCESS)
 }

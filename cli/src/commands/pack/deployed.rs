@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use orch_api::JobListStub;
 use orch_api::apps::{AppKind, AppSubmission, Removal};
 use orch_api::client::QueryOptions;
-use orch_model::apps::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
+use orch_model::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
 use orch_render::PackOrigin;
 use orch_render::ReadJob;
 

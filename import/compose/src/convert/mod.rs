@@ -33,7 +33,7 @@ use crate::item::Item;
 use crate::{Files, Project, schema};
 
 /// The key in the `meta` of a job whose value names the project that the job comes from.
-pub const PROJECT_META: &str = orch_model::apps::marks::PROJECT;
+pub const PROJECT_META: &str = orch_model::marks::PROJECT;
 
 #[derive(Debug, Clone, Default)]
 pub struct ConvertOptions {
@@ -237,7 +237,7 @@ impl Translator<'_> {
     }
 
     fn empty_job(&self, name: &str, kind: &str) -> Job {
-        // As in Compose, a container counts as soon as it runs and is healthy.
+        // As in Compose, a first start counts as soon as it is healthy. See `Allocation::min_healthy_time` for updates.
         let min_healthy_time = (kind != "batch").then_some(Nanos::ZERO);
         Job {
             id: JobId::new(name),

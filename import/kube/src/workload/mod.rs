@@ -17,7 +17,7 @@ use crate::report::Report;
 use crate::selector::{Labels, PodIndex, Selector};
 
 /// The key in the `meta` of a job whose value names the object that the job comes from.
-pub const OBJECT_META: &str = "orch.kube";
+pub const OBJECT_META: &str = orch_model::marks::KUBE_OBJECT;
 
 /// The variable that the tasks of a job may read without a policy.
 pub fn variable_path(job: &str) -> String {

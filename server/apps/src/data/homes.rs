@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_model::apps::{AppKey, DataStore, DataUse, HOME_ATTRIBUTE, ManagedJob, marks};
+use orch_model::apps::{AppKey, DataStore, DataUse, HOME_ATTRIBUTE, ManagedJob};
 use orch_model::job::{Constraint, TaskGroup};
+use orch_model::marks;
 use orch_model::{Job, JobKey};
 
 use super::DataSurvey;

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use orch_model::apps::{App, AppKey, DataStore, DataUse, DataWriter, Folder, marks, volume_name_in_files};
+use orch_model::apps::{App, AppKey, DataStore, DataUse, DataWriter, Folder, volume_name_in_files};
 use orch_model::csi::VolumeKey;
+use orch_model::marks;
 use orch_model::{Job, JobKey, StateIndex};
 use orch_state::State;
 

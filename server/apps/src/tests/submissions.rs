@@ -2,7 +2,8 @@
 
 use orch_acl::Acl;
 use orch_api::apps::AppStatus;
-use orch_model::apps::{AppKind, Removal, marks};
+use orch_model::apps::{AppKind, Removal};
+use orch_model::marks;
 use orch_state::Rejection;
 use orch_state::commands::Reap;
 

@@ -6,6 +6,7 @@ use orch_model::job::{LifecycleKind, Task};
 use orch_model::variable::check_path;
 use orch_model::{Allocation, Nanos, Timestamp};
 
+use crate::audience::Audience;
 use crate::command::{command, short_id};
 use crate::wording::{count, shortened};
 
@@ -51,7 +52,26 @@ impl Problem {
 }
 
 /// The most telling problem of an allocation.
-pub(crate) fn problem_of(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
+pub(crate) fn problem_of(alloc: &Allocation, audience: Audience, now: Timestamp) -> Option<Problem> {
+    let mut problem = reported_problem(alloc, now)?;
+    // The errors of templates, drivers, downloads and checks quote their input, in any encoding.
+    let is_quoted = matches!(problem.kind, ProblemKind::Task | ProblemKind::Check) && !problem.cause.has_exited;
+    if audience == Audience::Outside && is_quoted && reads_secrets(alloc) {
+        let Cause { task, title, .. } = &problem.cause;
+        let subject =
+            if task.is_empty() { format!("Group {:?}", alloc.group_name()) } else { format!("Task {task:?}") };
+        problem.cause.text = format!("{subject}: {title} (the details may have a secret, so only orch shows them)");
+    }
+    Some(problem)
+}
+
+/// Values of variables reach a task only through these blocks.
+fn reads_secrets(alloc: &Allocation) -> bool {
+    let mut tasks = alloc.task_group().into_iter().flat_map(|group| &group.tasks);
+    tasks.any(|task| !task.templates.is_empty() || !task.secrets.is_empty() || task.vault.is_some())
+}
+
+fn reported_problem(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
     let all = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks);
     // A failed task comes first: the others were stopped because of it.
     let mut tasks = all.clone().filter(|(_, state)| state.failed).chain(all.filter(|(_, state)| !state.failed));
@@ -327,7 +347,8 @@ mod tests {
         let mut task = TaskState { state, failed: state == Dead, restarts, ..TaskState::default() };
         events.into_iter().for_each(|kind| task.note(TaskEvent { time: Timestamp(1), kind }));
         let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
-        let text = problem_of(&alloc, Timestamp(1)).map(|problem| problem.cause.text).unwrap_or_default();
+        let text =
+            problem_of(&alloc, Audience::Reader, Timestamp(1)).map(|problem| problem.cause.text).unwrap_or_default();
         text.trim_start_matches("Task \"app\": ").to_owned()
     }
 
@@ -354,13 +375,30 @@ mod tests {
     }
 
     #[test]
+    fn an_error_that_may_quote_a_secret_stays_inside() {
+        let text_for = |audience, has_template: bool| {
+            let mut job = testing::job("web", 1);
+            job.task_groups[0].tasks[0].templates.extend(has_template.then(Default::default));
+            let mut task = TaskState::default();
+            task.note(TaskEvent { time: Timestamp(1), kind: DriverFailure("hunter: not found".into()) });
+            let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
+            problem_of(&alloc, audience, Timestamp(1)).unwrap().cause.text
+        };
+        assert!(text_for(Audience::Outside, true).starts_with("Task \"app\": Task cannot start (the details"));
+        for (audience, has_template) in [(Audience::Reader, true), (Audience::Outside, false)] {
+            assert_eq!(text_for(audience, has_template), "Task \"app\": hunter: not found");
+        }
+    }
+
+    #[test]
     fn a_prestart_task_that_takes_long_is_named() {
         let text_after = |secs, sidecar| {
             let mut job = testing::job("web", 1);
             job.task_groups[0].tasks[0].lifecycle = Some(TaskLifecycleConfig { hook: "prestart".into(), sidecar });
             let task = TaskState { state: Running, started_at: Timestamp(1), ..TaskState::default() };
             let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
-            problem_of(&alloc, Timestamp(1).plus(Nanos::from_secs(secs))).map(|problem| problem.cause.text)
+            problem_of(&alloc, Audience::Reader, Timestamp(1).plus(Nanos::from_secs(secs)))
+                .map(|problem| problem.cause.text)
         };
         assert_eq!(text_after(5, false).unwrap(), "Task \"app\": still runs, and the main tasks wait for its end");
         assert_eq!((text_after(4, false), text_after(5, true)), (None, None));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_api::AllocMetric;
-use orch_api::why::{AllocReasons, Reason};
-use orch_model::allocation::ClientStatus;
+use orch_api::why::{AllocReadiness, AllocReasons, Reason};
+use orch_model::allocation::{ClientStatus, ServiceInstance, ServiceStatus};
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::node::NodeStatus;
 use orch_model::{AllocId, Allocation, Timestamp};
@@ -14,6 +14,7 @@ use orch_state::State;
 pub(crate) mod cause;
 
 use self::cause::problem_of;
+use crate::audience::Audience;
 use crate::excluded_nodes::excluded;
 use crate::reasons::{Reasons, Weight};
 use crate::wording::{count, job_name};
@@ -21,7 +22,7 @@ use crate::wording::{count, job_name};
 /// The reasons of an allocation.
 pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> AllocReasons {
     let mut reasons = Reasons::default();
-    let problem = problem_of(alloc, now).map(|problem| problem.with_volume_command(state, alloc));
+    let problem = problem_of(alloc, Audience::Reader, now).map(|problem| problem.with_volume_command(state, alloc));
     if let Some(problem) = &problem {
         let text = problem.cause.text.clone();
         let command = problem.cause.command.clone();
@@ -45,11 +46,28 @@ pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> Alloc
     AllocReasons {
         summary: reasons.first().cloned().unwrap_or_default(),
         reasons,
+        readiness: readiness(alloc),
         cause: problem.map(|problem| problem.cause),
         excluded: placed
             .map(|explanation| excluded(explanation, &BTreeMap::new(), &|_| Vec::new()))
             .unwrap_or_default(),
         placement: Some(AllocMetric::of_placement(alloc, eval.map(Arc::as_ref))),
+    }
+}
+
+/// The verdict of its node, which has counted the failures of each check.
+fn readiness(alloc: &Allocation) -> AllocReadiness {
+    let has_failed = |instance: ServiceInstance<'_>| {
+        instance.status() == ServiceStatus::Critical
+            && !instance.report.is_restarting
+            && !instance.service.checks.is_empty()
+    };
+    if alloc.is_ready() {
+        AllocReadiness::Ready
+    } else if alloc.service_instances().any(has_failed) {
+        AllocReadiness::Unhealthy
+    } else {
+        AllocReadiness::Unready
     }
 }
 

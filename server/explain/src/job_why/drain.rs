@@ -17,9 +17,9 @@ use crate::volumes::moves::move_of;
 use crate::wording::{count, verb};
 
 /// The drains in progress. Few nodes have one, so a lookup here is cheaper than one among all nodes.
-pub type Drains = BTreeMap<NodeId, Drain>;
+pub(crate) type Drains = BTreeMap<NodeId, Drain>;
 
-pub fn drains(state: &State) -> Drains {
+pub(crate) fn drains(state: &State) -> Drains {
     state.nodes().filter_map(|node| Some((node.id, node.drain?))).collect()
 }
 
@@ -82,7 +82,7 @@ impl Group<'_> {
         let (wait, cause) = match awaited.filter(|awaited| !awaited.is_healthy) {
             Some(AwaitedAlloc { alloc, .. }) => (
                 format!("when allocation {} is healthy, or else after migrate.healthy_deadline", short_id(&alloc.id)),
-                problem_of(alloc, self.now).map(|problem| problem.cause.text),
+                problem_of(alloc, self.audience, self.now).map(|problem| problem.cause.text),
             ),
             // A replacement that has failed is not awaited, but its successor will be.
             None => (

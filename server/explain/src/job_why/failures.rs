@@ -58,7 +58,8 @@ impl Group<'_> {
             .iter()
             .filter(|alloc| self.state.is_latest(alloc) && !alloc.desired.is_stop() && !is_past(alloc))
         {
-            let problem = problem_of(alloc, self.now).map(|problem| problem.with_volume_command(self.state, alloc));
+            let problem = problem_of(alloc, self.audience, self.now)
+                .map(|problem| problem.with_volume_command(self.state, alloc));
             let problem =
                 problem.filter(|problem| problem.kind != ProblemKind::Check || !is_warming_up(alloc, self.now));
             troubled.extend(self.outlook(alloc, problem.as_ref()).map(|next| (alloc, problem, next)));

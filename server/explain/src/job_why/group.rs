@@ -20,9 +20,11 @@ use super::dependencies::Standing;
 use super::deployment::late_reason;
 use super::drain::Drains;
 use super::failures::Failure;
+use super::gaps::Gap;
 use super::placement::near_miss;
 use super::tally::Tally;
 use crate::alloc_why::cause::ProblemKind;
+use crate::audience::Audience;
 use crate::command::command;
 use crate::reasons::{Reasons, Weight};
 use crate::wording::{count, verb};
@@ -45,6 +47,7 @@ pub(super) struct Group<'s> {
     /// The nodes that cannot take the unplaced allocations.
     pub(super) excluded: Vec<ExcludedNodes>,
     pub(super) standing: Standing,
+    pub(super) audience: Audience,
     pub(super) now: Timestamp,
 }
 
@@ -67,10 +70,20 @@ impl Group<'_> {
         let failing_deployment = self.failing_deployment();
         // Without a failure, an unhealthy allocation is one that has recovered after its deadline.
         let late = self.unhealthy_in_deployment().filter(|_| failing_deployment.is_some() && failures.is_empty());
-        let health = if late.is_some() { JobHealth::Degraded } else { self.health(&failures) };
+        let known = if late.is_some() { JobHealth::Degraded } else { self.health(&failures) };
+        // A known fault says more than a gap.
+        let gap = if known < JobHealth::Waiting { self.gap() } else { None };
+        let health = gap.as_ref().map_or(known, |gap| self.health_with(gap));
         let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
-        let title = cause.as_ref().map_or_else(|| self.title().to_owned(), |cause| cause.title.clone());
+        let title = match (&gap, &cause) {
+            (Some(gap), _) => gap.title.to_owned(),
+            (None, Some(cause)) => cause.title.clone(),
+            (None, None) => self.title().to_owned(),
+        };
         let mut reasons = Reasons::default();
+        if let Some(gap) = gap {
+            reasons.push(Weight::Stuck, gap.reason);
+        }
         self.add_volume_notice(&mut reasons);
         self.add_loopback_notice(&mut reasons);
         self.add_mesh_conditions(&mut reasons);
@@ -115,6 +128,17 @@ impl Group<'_> {
         }
     }
 
+    const fn health_with(&self, gap: &Gap) -> JobHealth {
+        if self.tally.ready > 0 {
+            JobHealth::Degraded
+        } else if gap.is_final {
+            JobHealth::Failing
+        } else {
+            JobHealth::Waiting
+        }
+    }
+
+    /// The health by the faults that nodes and the scheduler have reported.
     fn health(&self, failures: &[Failure]) -> JobHealth {
         let kinds = || failures.iter().map(|failure| failure.problem.as_ref().map(|problem| problem.kind));
         let is_wait = |kind| matches!(kind, Some(ProblemKind::Data | ProblemKind::DownloadWindow));

@@ -16,7 +16,9 @@ mod dependencies;
 pub(crate) mod deployment;
 pub(crate) mod drain;
 mod failures;
+mod gaps;
 mod group;
+mod launches;
 mod loopback;
 mod mesh;
 mod nodes;
@@ -29,26 +31,38 @@ use self::dependencies::Standing;
 use self::drain::Drains;
 use self::group::{ExplainedGroup, Group};
 use self::tally::Tally;
+use crate::audience::Audience;
 use crate::changes::revert_notice;
 use crate::excluded_nodes::excluded;
 use crate::excluded_nodes::{examples, unavailable_nodes};
 use crate::reasons::Weight;
 
-/// Running launches of a periodic job that count for its health.
-const MAX_RUNNING_LAUNCHES: usize = 10;
-
-/// The health of a job, and its reasons; `unplaced` are its groups that lack nodes.
-pub fn explain_job<'s>(
+/// Gives the verdict on jobs: the one place where their health is decided.
+#[derive(Debug)]
+pub struct Explainer<'s> {
     state: &'s State,
-    drains: &Drains,
-    row: &'s JobRow,
-    unplaced: &[Unplaced],
+    drains: Drains,
+    audience: Audience,
     now: Timestamp,
-) -> JobReasons {
+}
+
+impl<'s> Explainer<'s> {
+    pub fn new(state: &'s State, audience: Audience, now: Timestamp) -> Self {
+        Self { state, drains: drain::drains(state), audience, now }
+    }
+
+    /// The health of a job, and its reasons. `unplaced` adds what the nodes lack, which only the scheduler can say.
+    pub fn job(&self, row: &JobRow, unplaced: &[Unplaced]) -> JobReasons {
+        explain_job(self, row, unplaced)
+    }
+}
+
+fn explain_job<'s>(explainer: &'s Explainer<'s>, row: &'s JobRow, unplaced: &[Unplaced]) -> JobReasons {
+    let Explainer { state, ref drains, audience, now } = *explainer;
     let job = &row.job;
     let next_launch = job.next_launch(now).filter(|_| !job.stop).map(Into::into);
     if row.follows_launches()
-        && let Some(reasons) = failed_launch(state, drains, job, now)
+        && let Some(reasons) = explainer.launch_problem(row)
     {
         return JobReasons { next_launch, ..reasons };
     }
@@ -91,6 +105,7 @@ pub fn explain_job<'s>(
             waits_for_others,
             excluded,
             standing,
+            audience,
             now,
         }
         .explain()
@@ -110,7 +125,7 @@ pub fn explain_job<'s>(
     JobReasons {
         summary,
         title: unwell.map(|group| group.title.clone()).unwrap_or_default(),
-        revert: revert_notice(state, job, now),
+        revert: revert_notice(state, job, audience, now),
         next_launch,
         cause: first.and_then(|group| group.cause.clone()),
         failing_deployment: groups
@@ -148,35 +163,6 @@ fn summary(group: &ExplainedGroup, job: &Job) -> Reason {
         reason.text = format!("Group {:?}: {}", group.report.name, reason.text);
     }
     reason
-}
-
-/// The health and cause that a periodic job takes from a running launch that is in trouble, or else from its newest ended
-/// launch, if that has failed.
-fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> Option<JobReasons> {
-    let key = job.key();
-    let launches = state.children_of(&key).filter(|child| child.job.create_index > job.create_index);
-    let launches = launches.filter(|child| !child.job.stop || child.has_expired);
-    let (ended, mut running): (Vec<_>, Vec<_>) = launches.partition(|child| child.status == JobStatus::Dead);
-    // An older launch may still be retried after a newer one has shown that the job is mended.
-    let last = ended.into_iter().max_by_key(|child| child.job.create_index);
-    running.retain(|child| last.is_none_or(|last| last.job.create_index < child.job.create_index));
-    let inherit = |launch: &JobRow, title: &str, lead: &str| {
-        let JobReasons { summary, health, cause, .. } = explain_job(state, drains, launch, &[], now);
-        let summary = Reason { text: format!("{lead}: {}", summary.text), ..summary };
-        let is_unwell = matches!(health, Some(JobHealth::Failing | JobHealth::Degraded | JobHealth::Waiting));
-        is_unwell.then(|| JobReasons { summary, health, cause, title: title.to_owned(), ..JobReasons::default() })
-    };
-    let of_running = running.into_iter().rev().take(MAX_RUNNING_LAUNCHES).filter_map(|launch| {
-        let is_blocked = state.live_evals_of_job(&launch.job.key()).any(|eval| eval.status == EvalStatus::Blocked);
-        if is_blocked {
-            Some(without_node(&launch.job))
-        } else {
-            inherit(launch, "Running launch is in trouble", "A running launch is in trouble")
-        }
-    });
-    of_running
-        .max_by_key(|reasons| reasons.health)
-        .or_else(|| inherit(last?, "Last launch has failed", "The last launch has failed"))
 }
 
 /// The reasons for a job that lacks a node, without what the nodes lack. Only the scheduler can say that, at some cost.

@@ -1,6 +1,5 @@
 //! The problems of everything but jobs and nodes.
 
-use orch_api::gitops::{GitSource, SourceJobStatus, SourceStatus};
 use orch_api::overview::{ClusterProblem, ProblemSubject};
 use orch_model::Namespace;
 use orch_model::notify::{FaultKind, NotifierScope};
@@ -8,14 +7,14 @@ use orch_model::region::Region;
 use orch_state::State;
 
 use super::severity::Severity;
-use crate::command::{command, page};
+use crate::command::command;
 use crate::wording::{count, shortened, time};
 
 /// Characters of an error of another program.
 const MAX_ERROR_CHARS: usize = 400;
 
 /// A problem of `id`, which messages call a `noun`.
-fn failing(noun: &str, id: &str, title: &str, text: &str) -> ClusterProblem {
+pub(super) fn failing(noun: &str, id: &str, title: &str, text: &str) -> ClusterProblem {
     ClusterProblem {
         kind: ProblemSubject::Cluster,
         id: id.to_owned(),
@@ -75,33 +74,6 @@ pub(super) fn replication_problem(region: &Region) -> Option<(Severity, ClusterP
     Some((Severity::Replication, ClusterProblem { command: "orch region list".to_owned(), ..problem }))
 }
 
-/// A job that is among `of_jobs` is not reported again through its source.
-pub(super) fn source_problem(
-    source: &GitSource,
-    of_jobs: &[(Severity, ClusterProblem)],
-) -> Option<(Severity, ClusterProblem)> {
-    if source.status != SourceStatus::Failed {
-        return None;
-    }
-    let mut failed = source.jobs.iter().filter(|job| {
-        matches!(job.status, SourceJobStatus::Failed | SourceJobStatus::Conflict)
-            && !of_jobs.iter().any(|(_, problem)| (&problem.namespace, &problem.id) == (&job.namespace, &job.id))
-    });
-    let text = match failed.next() {
-        _ if !source.error.is_empty() => source.error.clone(),
-        Some(job) => format!("Job {:?}: {}", job.id, job.reason),
-        None => return None,
-    };
-    let namespace = Namespace::new(source.namespace.as_str());
-    let problem = ClusterProblem {
-        namespace: source.namespace.clone(),
-        page: page("sources", &namespace, &source.name),
-        command: command("gitops status", &namespace, &[&source.name]),
-        ..failing("source", &source.name, "Git is not applied", &text)
-    };
-    Some((Severity::FailedSource, problem))
-}
-
 /// A certificate that cannot be issued is also a problem of the namespace that uses its host name.
 pub(super) fn fault_problems(
     state: &State,
@@ -139,6 +111,10 @@ pub(super) fn fault_problems(
                 (Severity::WrongClock, ClusterProblem { command: "orch operator reset-clock".to_owned(), ..problem })
             }
             FaultKind::Clock => (Severity::WrongClock, failing("server", subject, "Clock is wrong", error)),
+            FaultKind::Server => {
+                let problem = failing("server", subject, "Server does not vote", error);
+                (Severity::AbsentServer, ClusterProblem { command: "orch server members".to_owned(), ..problem })
+            }
             FaultKind::AuthorityExpiry => {
                 let problem = failing("CA", "", "CA expires", error);
                 (Severity::ExpiringCertificate, ClusterProblem { command: "orch tls ca rotate".to_owned(), ..problem })

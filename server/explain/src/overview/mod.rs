@@ -2,6 +2,7 @@
 //!
 //! The overview and the notifiers both call [`problems`], so they never disagree.
 
+mod apps;
 mod cluster;
 mod jobs;
 mod names;
@@ -9,6 +10,7 @@ mod nodes;
 mod queue;
 mod risks;
 mod severity;
+mod volumes;
 
 use orch_api::gitops::GitSource;
 use orch_api::overview::ClusterProblem;
@@ -28,6 +30,8 @@ pub struct Findings<'a> {
     pub sources: &'a [GitSource],
     /// The namespaces whose problems are wanted.
     pub is_wanted: &'a dyn Fn(&Namespace) -> bool,
+    /// The namespaces whose host volumes are wanted.
+    pub reads_volumes: &'a dyn Fn(&Namespace) -> bool,
     /// The namespaces whose allocations count in the load of nodes; `None` if the caller may not read nodes.
     pub node_readers: Option<&'a dyn Fn(&Namespace) -> bool>,
     /// Whether the caller may read the settings of the servers.
@@ -44,9 +48,8 @@ impl std::fmt::Debug for Findings<'_> {
 /// The worst comes first.
 pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, ClusterProblem)> {
     let mut problems = jobs::problems(state, findings.jobs);
-    let of_sources: Vec<_> =
-        findings.sources.iter().filter_map(|source| cluster::source_problem(source, &problems)).collect();
-    problems.extend(of_sources);
+    problems.extend(apps::problems(state, findings.sources, findings.is_wanted, &problems));
+    problems.extend(volumes::problems(state, findings.reads_volumes));
     problems.extend(findings.jobs.iter().filter_map(|(job, _)| names::problem(state, job)));
     problems.extend(risks::problems(state, findings.is_wanted));
     problems.extend(queue::stalled_reservations(state, findings.is_wanted, findings.now));

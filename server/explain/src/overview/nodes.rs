@@ -53,7 +53,10 @@ pub(super) fn problems(state: &State, is_visible: &dyn Fn(&Namespace) -> bool) -
     let mut problems: Vec<_> =
         state.nodes().filter_map(|node| problem(node, loads.get(&node.id).copied().unwrap_or_default())).collect();
     let connected = state.nodes().filter(|node| node.status == NodeStatus::Ready);
-    problems.extend(connected.flat_map(|node| condition_problems(state, node)));
+    for node in connected {
+        problems.extend(condition_problems(state, node));
+        problems.extend(driver_problem(state, node));
+    }
     problems.sort_by(|(_, one), (_, other)| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
     problems
 }
@@ -113,6 +116,20 @@ fn condition_problems(state: &State, node: &Node) -> Vec<(Severity, ClusterProbl
         problems.push((severity, ClusterProblem { title: title.to_owned(), ..problem }));
     }
     problems
+}
+
+/// The driver of each running task is expected to work. Otherwise the node cannot tell whether the task still runs.
+fn driver_problem(state: &State, node: &Node) -> Option<(Severity, ClusterProblem)> {
+    let broken: Vec<_> = node.described.drivers.iter().filter(|(_, driver)| !driver.healthy).collect();
+    if broken.is_empty() {
+        return None;
+    }
+    let live = state.allocs_of_node(&node.id).filter(|alloc| !alloc.is_terminal());
+    let mut tasks = live.filter_map(|alloc| alloc.task_group()).flat_map(|group| &group.tasks);
+    let (name, driver) = tasks.find_map(|task| broken.iter().find(|(name, _)| **name == task.driver))?;
+    let text = format!("Tasks use the driver {name}, which does not work: {}", driver.health_description);
+    let problem = ClusterProblem { title: "Driver does not work".to_owned(), ..node_problem(node, "unhealthy", text) };
+    Some((Severity::UnhealthyDriver, problem))
 }
 
 fn uses_mesh(state: &State, node: &Node) -> bool {

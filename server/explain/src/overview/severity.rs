@@ -6,6 +6,10 @@ pub enum Severity {
     NoLeader,
     /// Before the jobs, whose problems it often causes.
     LostNode,
+    /// The cluster has less tolerance than it was built with.
+    AbsentServer,
+    /// The engine of running tasks does not answer.
+    UnhealthyDriver,
     /// Tokens that were deleted in the authoritative region stay valid meanwhile.
     Replication,
     /// Requests need no token.
@@ -21,6 +25,9 @@ pub enum Severity {
     FailedCertificateOrder,
     FailedBackup,
     FailedSource,
+    /// That of a Compose project or a pack.
+    UnappliedRevision,
+    UnavailableVolume,
     /// A deployment has failed, and the former version runs again.
     Revert,
     FailedNotifier,
@@ -59,6 +66,10 @@ impl Severity {
             Self::FailedCertificateOrder => "CertificateOrderFailed",
             Self::FailedBackup => "BackupFailed",
             Self::FailedSource => "SourceFailed",
+            Self::UnappliedRevision => "RevisionNotApplied",
+            Self::UnavailableVolume => "VolumeUnavailable",
+            Self::AbsentServer => "ServerAbsent",
+            Self::UnhealthyDriver => "DriverUnhealthy",
             Self::Revert => "JobReverted",
             Self::FailedNotifier => "NotifierFailed",
             Self::HeldDeployment => "DeploymentHeld",

@@ -5,7 +5,7 @@
 
 use orch_api::drain_preview::DrainPreview;
 use orch_api::node::NodeDrainRequest;
-use orch_model::NodeId;
+use orch_model::{Namespace, NodeId};
 
 use super::nodes;
 use crate::Response;
@@ -39,10 +39,10 @@ async fn preview(mut call: Call, path_id: String) -> Result<Response, Error> {
     if view.node(&node_id).is_none() {
         return Err(Error::not_found(nodes::MISSING));
     }
-    let simulated = control.simulate_drain(view.state, node_id, drain).await?;
+    let simulated = control.simulate_drain(view.state.clone(), node_id, drain).await?;
     let acl = call.acl();
-    let preview = orch_explain::explain_drain(&simulated, drain.deadline, &|namespace| {
-        acl.allows(namespace.as_str(), &[Capability::ReadJob])
-    });
+    let is_visible = |namespace: &Namespace| acl.allows(namespace.as_str(), &[Capability::ReadJob]);
+    let mut preview = orch_explain::explain_drain(&simulated, drain.deadline, &is_visible);
+    preview.left_behind = orch_explain::left_behind(&view, &node_id, &simulated, &is_visible);
     call.answer(&preview)
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use orch_api::notify::{Notifier, NotifierRequest, NotifierScope, NotifierTest};
+use orch_api::notify::{Notifier, NotifierFormat, NotifierRequest, NotifierScope, NotifierTest};
 use orch_model::notify::{self, DEFAULT_DELAY, DELAYS, MAX_URL_BYTES, NotifierKey, NotifierSettings};
 use orch_model::{Namespace, Nanos, Timestamp};
-use orch_state::Command;
-use orch_state::commands::{ChangeNotifier, NotifierChange};
+use orch_state::commands::{ChangeNotifier, NotifierChange, TooNew};
+use orch_state::{Command, RULES_WITH_EXPECTATIONS};
 
 use crate::Response;
 use crate::call::{Call, query};
@@ -53,7 +53,8 @@ fn is_visible(call: &Call, notifier: &notify::Notifier) -> bool {
 }
 
 fn row(notifier: &notify::Notifier) -> Notifier {
-    let NotifierSettings { origin, format, scope, delay, link, url: _, is_of_operator: _ } = notifier.settings.clone();
+    let NotifierSettings { origin, format, scope, delay, link, labels, url: _, is_of_operator: _ } =
+        notifier.settings.clone();
     Notifier {
         name: notifier.key.name.clone(),
         namespace: notifier.key.namespace.to_string(),
@@ -62,6 +63,7 @@ fn row(notifier: &notify::Notifier) -> Notifier {
         scope,
         after: delay,
         link,
+        labels,
         muted_until: if notifier.is_muted(now()) { notifier.muted_until } else { Timestamp::NONE }.into(),
         firing: notifier.alerts.values().filter(|alert| !alert.has_ended()).count() as u64,
         undelivered: notifier.undelivered().count() as u64,
@@ -112,6 +114,16 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     if !DELAYS.contains(&delay) {
         return Err(Error::invalid(format!("a problem can be reported after 1s to 1h, not after {delay}")));
     }
+    notify::check_labels(&request.labels).map_err(Error::invalid)?;
+    let is_heartbeat = request.format == Some(NotifierFormat::Heartbeat);
+    if is_heartbeat && !request.labels.is_empty() {
+        return Err(Error::invalid("a heartbeat has no message, so it takes no labels"));
+    }
+    if (is_heartbeat || !request.labels.is_empty())
+        && control.view(Consistency::Linearizable).await?.rules() < RULES_WITH_EXPECTATIONS
+    {
+        return Err(Error::invalid(TooNew.to_string()));
+    }
     let receiver = control.check_receiver(request.url.reveal(), request.format, is_of_operator)?;
     let seal_context = key.sealed_record().seal_context();
     let former_url = former.and_then(|former| control.open(&seal_context, &former.settings.url).ok());
@@ -123,6 +135,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         delay,
         link: link(&call, &request.link)?,
         is_of_operator,
+        labels: request.labels,
     };
     let has_same_url = former_url.as_deref() == Some(receiver.url.as_bytes());
     write(&call, key, NotifierChange::Put { settings: Box::new(settings), has_same_url }).await

@@ -16,7 +16,7 @@ use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::list::natural_order::Natural;
 use crate::protocol::params::Read;
-use crate::route::{Access, Level, Route, flag, text};
+use crate::route::{Access, Capability, Level, Route, flag, text};
 use crate::{AccessMode, Response};
 
 const MAX_PROBLEMS: usize = 50;
@@ -61,10 +61,14 @@ async fn overview(call: Call) -> Result<Response, Error> {
         }
         let sources = view.sources().filter(|source| is_wanted(&source.key.namespace));
         let is_visible = |namespace: &Namespace| read.visible.includes(namespace);
+        let reads_volumes = |namespace: &Namespace| {
+            is_wanted(namespace) && call.acl().allows(namespace.as_str(), &[Capability::HostVolumeRead])
+        };
         let findings = Findings {
             jobs: &explained,
             sources: &sources.map(|source| sources::report(&call, &view, source)).collect::<Vec<_>>(),
             is_wanted: &is_wanted,
+            reads_volumes: &reads_volumes,
             node_readers: may_read_nodes.then_some(&is_visible),
             is_operator: call.acl().allows_operator(Level::Read),
             now: crate::clock::now(),
@@ -136,7 +140,10 @@ fn scopes(read: &Read) -> Vec<Scope> {
     // The allocations of all namespaces fill the nodes.
     of_jobs
         .into_iter()
-        .chain([Table::Allocs, Table::Nodes, Table::Regions, Table::Apps, Table::Notifiers].map(Scope::Table))
+        .chain(
+            [Table::Allocs, Table::Nodes, Table::Regions, Table::Apps, Table::Notifiers, Table::HostVolumes]
+                .map(Scope::Table),
+        )
         .collect()
 }
 

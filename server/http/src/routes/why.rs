@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_api::why::{AllocReasons, JobReasons};
+use orch_explain::{Audience, Explainer};
 use orch_model::evaluation::EvalStatus;
 use orch_model::{AllocId, JobKey};
 use orch_state::JobRow;
@@ -59,11 +60,10 @@ pub(super) async fn explain_jobs(call: &Call, view: &View, rows: &[&JobRow]) -> 
         let groups = call.agent.control()?.unplaced(view.state.clone(), blocked.clone()).await?;
         unplaced.extend(blocked.into_iter().zip(groups));
     }
-    let drains = orch_explain::drains(view);
-    let now = now();
+    let explainer = Explainer::new(view, Audience::Reader, now());
     let explain = |row: &&JobRow| {
         let unplaced = unplaced.get(&row.job.key()).map(Vec::as_slice).unwrap_or_default();
-        orch_explain::explain_job(view, &drains, row, unplaced, now)
+        explainer.job(row, unplaced)
     };
     Ok(rows.iter().map(explain).collect())
 }

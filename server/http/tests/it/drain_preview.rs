@@ -78,7 +78,7 @@ async fn the_settings_of_the_drain_decide_about_batch_and_system_jobs() {
 #[tokio::test]
 async fn a_preview_needs_a_node_and_a_drain() {
     let router = router(Some(Servers::new()), None);
-    assert_eq!(put(&router, &path(), HOUR).await.json(), json!({ "Moves": [], "Volumes": [] }));
+    assert_eq!(put(&router, &path(), HOUR).await.json(), json!({ "Moves": [], "Volumes": [], "LeftBehind": [] }));
     assert_eq!(put(&router, &path(), "{}").await.status, 400);
     assert_eq!(put(&router, &format!("/v1/orch/node/{}/drain-preview", uuid(9)), HOUR).await.status, 404);
 }

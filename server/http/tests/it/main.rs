@@ -15,6 +15,7 @@ mod deployments;
 mod description;
 mod drain_preview;
 mod events;
+mod expectations;
 mod fuzzy_search;
 mod identities;
 mod intentions;

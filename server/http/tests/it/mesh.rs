@@ -140,7 +140,8 @@ async fn job_why_says_in_words_what_a_node_needs_for_the_mesh() {
         let row = state.jobs().next().unwrap();
         let unplaced =
             orch_scheduler::unplaced(&state, &row.job.key(), Timestamp(0), Seed::new(1), &mut Memo::default());
-        let why = orch_explain::explain_job(&state, &orch_explain::drains(&state), row, &unplaced, Timestamp(0));
+        let why =
+            orch_explain::Explainer::new(&state, orch_explain::Audience::Reader, Timestamp(0)).job(row, &unplaced);
         let why = json!(why).to_string();
         assert!(why.contains(words) && !why.contains("${attr"), "{why}");
     };

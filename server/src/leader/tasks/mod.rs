@@ -4,6 +4,7 @@
 //! busy cluster. Its interval is the fallback for what no table shows: deadlines, other servers, a key management
 //! service.
 
+mod absent_servers;
 mod acl_tokens;
 mod backups;
 mod certificate_faults;
@@ -14,6 +15,7 @@ mod digest;
 mod drains;
 mod forgotten_volumes;
 mod garbage;
+mod heartbeats;
 mod hosts;
 mod inspection;
 mod launches;
@@ -88,6 +90,8 @@ pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
         Box::new(service_certificates::IssueServiceCertificates::default()),
         Box::new(certificate_faults::ReportCertificateFaults),
         Box::new(notifications::SendNotifications::default()),
+        Box::new(heartbeats::SendHeartbeats::default()),
+        Box::new(absent_servers::ReportAbsentServers::default()),
         Box::new(digest::CompareDigests::default()),
         Box::new(inspection::InspectState::default()),
     ]

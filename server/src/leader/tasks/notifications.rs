@@ -10,7 +10,7 @@ use orch_model::notify::{Notifier, NotifierKey};
 use orch_model::{StateIndex, Timestamp};
 use orch_notify::{Message, Watch};
 use orch_state::commands::{AdvanceNotifier, NotifierStep};
-use orch_state::{Command, Table};
+use orch_state::{Command, State, Table};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
@@ -55,7 +55,8 @@ impl Task for SendNotifications {
     }
 
     fn interval(&self, context: &LeaderContext) -> Duration {
-        let shortest = context.store.snapshot().notifiers().map(|notifier| notifier.settings.delay.to_std()).min();
+        let state = context.store.snapshot();
+        let shortest = with_messages(&state).map(|notifier| notifier.settings.delay.to_std()).min();
         shortest.map_or(IDLE, |delay| {
             (delay / 12).clamp(SURVEY_PAUSE.0, SURVEY_PAUSE.1).max((self.survey_took * COST_FACTOR).min(LONGEST_PAUSE))
         })
@@ -67,9 +68,10 @@ impl Task for SendNotifications {
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
-        self.watched
-            .retain(|key, watched| state.notifier(key).is_some_and(|found| found.create_index == watched.create_index));
-        if state.notifiers().next().is_none() {
+        self.watched.retain(|key, watched| {
+            state.notifier(key).is_some_and(|found| found.create_index == watched.create_index && !found.is_heartbeat())
+        });
+        if with_messages(&state).next().is_none() {
             return Ok(());
         }
         let now = wall_clock();
@@ -81,20 +83,26 @@ impl Task for SendNotifications {
         let (problems, took) = survey.await.map_err(|error| ConsensusError::Internal(error.to_string()))?;
         // One survey that had to wait for a core must not delay all messages.
         self.survey_took = took.min(self.survey_took * 2 + Duration::from_millis(5));
-        for notifier in state.notifiers() {
+        for notifier in with_messages(&state) {
             let watched = self.watched.entry(notifier.key.clone()).or_insert_with(|| WatchedNotifier {
                 create_index: notifier.create_index,
                 watch: Watch::new(now),
                 last_sent: Timestamp::NONE,
                 delivery: None,
             });
-            for batch in watched.watch.observe(notifier, &problems, now).chunks(BATCH) {
+            let mut due = watched.watch.observe(notifier, &problems, now);
+            orch_notify::mark_removed(&state, &mut due);
+            for batch in due.chunks(BATCH) {
                 advance(context, notifier, NotifierStep::Queue(batch.to_vec())).await?;
             }
             watched.start_delivery(context, &notifier.key, now);
         }
         Ok(())
     }
+}
+
+fn with_messages(state: &State) -> impl Iterator<Item = &Arc<Notifier>> {
+    state.notifiers().filter(|notifier| !notifier.is_heartbeat())
 }
 
 impl WatchedNotifier {
@@ -128,8 +136,9 @@ async fn deliver_queue(context: LeaderContext, key: NotifierKey) {
             return;
         };
         let guard = receivers::guard(notifier.settings.is_of_operator, &state, &context.consensus.members());
+        let sender = receivers::sender(&state, &context.config.region);
         drop(state);
-        let message = Message::of_queue(&notifier, &context.config.region, wall_clock());
+        let message = Message::of_queue(&notifier, sender, wall_clock());
         if message.is_empty() {
             return;
         }
@@ -140,6 +149,10 @@ async fn deliver_queue(context: LeaderContext, key: NotifierKey) {
             warn!(notifier = key.name, namespace = %key.namespace, error = error.reason, "cannot deliver a message: retrying");
             // The next attempt reports it again.
             drop(advance(&context, &notifier, NotifierStep::Failed(error.reason)).await);
+        }
+        if error.is_final {
+            // New settings end this task.
+            return std::future::pending().await;
         }
         tokio::time::sleep(retries.next_delay().max(error.retry_after)).await;
     }
@@ -159,7 +172,11 @@ async fn record_delivery(context: &LeaderContext, notifier: &Notifier, index: St
     }
 }
 
-async fn advance(context: &LeaderContext, notifier: &Notifier, step: NotifierStep) -> Result<(), ConsensusError> {
+pub(super) async fn advance(
+    context: &LeaderContext,
+    notifier: &Notifier,
+    step: NotifierStep,
+) -> Result<(), ConsensusError> {
     let command = AdvanceNotifier { key: notifier.key.clone(), configured: notifier.configured, step };
     context.consensus.propose(Command::AdvanceNotifier(Box::new(command))).await.map(drop)
 }

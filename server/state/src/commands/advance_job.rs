@@ -79,7 +79,7 @@ impl AdvanceJob {
     }
 }
 
-/// Run the failed and skipped groups of a job again. Completed instances stay as they are.
+/// Run the failed and skipped groups of a job again. Completed instances stay as they are, unless they were serving.
 ///
 /// A service or system job gets a new version with the same specification, because its failed deployment is final.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,9 @@ impl RetryJob {
         }
         let Some(row) = tx.state.job_row(&self.key).cloned() else { return Reply::not_found("job not found") };
         let allocs = tx.state.allocs_of_job(&self.key);
-        let failed: Vec<_> = allocs.filter(|alloc| has_failed(alloc, &row.job)).cloned().collect();
+        let mut failed: Vec<_> = allocs.filter(|alloc| has_failed(alloc, &row.job)).cloned().collect();
+        let ended = ended_services(tx, &row.job);
+        failed.extend(ended.iter().cloned());
         if let Some(refusal) = self.refusal(tx, &row, !failed.is_empty()) {
             return Reply::invalid(format!("job {:?} {refusal}", self.key.job_id.as_str()));
         }
@@ -119,6 +121,13 @@ impl RetryJob {
             let submission = resubmission(tx, &row.job, self.submitter.as_ref());
             write_version(tx, Job { version_tag: None, ..(*row.job).clone() }, submission)
         };
+        if !ended.is_empty() {
+            tx.update_progress(&self.key, |progress| {
+                for alloc in &ended {
+                    progress.runs.entry(alloc.group_name().to_owned()).or_default().reopen(job.version);
+                }
+            });
+        }
         tx.put_eval(requested_eval(self.eval_id, &job, None, Trigger::JobRegister));
         Reply::Job { eval_id: Some(self.eval_id), job_modify_index: job.job_modify_index }
     }
@@ -146,6 +155,16 @@ impl RetryJob {
             }
         });
     }
+}
+
+/// The instances that have served and then ended with success.
+fn ended_services(tx: &Tx<'_>, job: &Job) -> Vec<Arc<Allocation>> {
+    if tx.rules < crate::RULES_WITH_EXPECTATIONS {
+        return Vec::new();
+    }
+    let key = job.key();
+    let own = tx.state.allocs_of_job(&key).filter(|alloc| alloc.job.create_index == job.create_index);
+    own.filter(|alloc| alloc.has_quit_serving() && tx.state.is_latest(alloc)).cloned().collect()
 }
 
 /// Whether an allocation of the current version has ended without success, and was not replaced.

@@ -55,10 +55,12 @@ impl ChangeSource {
             }
             SourceChange::Pause => {
                 app.is_paused = true;
+                app.is_paused_by_restore = false;
                 app.sync = None;
             }
             SourceChange::Resume => {
                 app.is_paused = false;
+                app.is_paused_by_restore = false;
                 app.requested = tx.index;
             }
             SourceChange::Sync(_) | SourceChange::Fetch if app.is_paused => {

@@ -45,6 +45,9 @@ impl ChangeNotifier {
                 return self.put(tx, stored, settings, *has_same_url);
             }
             (NotifierChange::Mute(_) | NotifierChange::Delete, None) => return Reply::not_found("notifier not found"),
+            (NotifierChange::Mute(_), Some(stored)) if stored.is_heartbeat() => {
+                return Reply::invalid("without heartbeats, the switch raises its alarm: pause it at its own service");
+            }
             (NotifierChange::Mute(time), Some(stored)) => {
                 let muted_until = if *time > Nanos::ZERO { tx.now.plus(*time) } else { Timestamp::NONE };
                 tx.put_notifier(Notifier { muted_until, ..stored });
@@ -88,7 +91,15 @@ impl ChangeNotifier {
             alerts.values_mut().for_each(|alert| alert.queued = Some(tx.index));
         }
         let failure = stored.failure.filter(|_| is_same_receiver);
-        tx.put_notifier(Notifier { settings: new.settings, configured: tx.index, alerts, failure, ..stored });
+        let muted_until = if new.is_heartbeat() { Timestamp::NONE } else { stored.muted_until };
+        tx.put_notifier(Notifier {
+            muted_until,
+            settings: new.settings,
+            configured: tx.index,
+            alerts,
+            failure,
+            ..stored
+        });
         Reply::Done
     }
 }

@@ -94,7 +94,11 @@ impl Tx<'_> {
             return;
         }
         // The stored renderings may be a mix of two commits now.
-        self.put_app(App { is_paused: true, sync: None, configured: self.index, ..saved.clone() });
+        let mut paused = App { is_paused: true, sync: None, configured: self.index, ..saved.clone() };
+        if !saved.is_paused && self.rules >= crate::RULES_WITH_EXPECTATIONS {
+            paused.is_paused_by_restore = true;
+        }
+        self.put_app(paused);
     }
 
     pub(crate) fn put_app(&mut self, mut app: App) {

@@ -94,7 +94,7 @@ impl HealthWatch {
             return None;
         }
         let bounds = HealthBounds {
-            min_healthy: update.min_healthy_time.unwrap_or_default(),
+            min_healthy: alloc.min_healthy_time(),
             deadline: update.healthy_deadline.unwrap_or_default(),
             uses_checks,
         };

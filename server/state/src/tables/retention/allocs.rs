@@ -48,6 +48,14 @@ pub(crate) fn has_done_work(retention: &Retention<'_>, alloc: &Allocation) -> bo
     row.progress.counts_version(group, alloc.job.version) && !row.progress.is_complete(&row.job, &group.name)
 }
 
+/// Without it, its group would look as if it had done its work.
+pub(crate) fn has_quit_serving(retention: &Retention<'_>, alloc: &Allocation) -> bool {
+    let is_wanted = |row: &JobRow| row.job.group(alloc.group_name()).is_some_and(|group| group.count > 0);
+    alloc.has_quit_serving()
+        && retention.state.is_latest(alloc)
+        && scheduled_job(retention, alloc).is_some_and(is_wanted)
+}
+
 /// New instances of a group behind its gate copy the version of a stopped allocation, if none runs.
 pub(crate) fn is_last_model(retention: &Retention<'_>, alloc: &Allocation) -> bool {
     let Some(row) = interrupted_service(retention, alloc) else { return false };

@@ -1,0 +1,33 @@
+//! The problems of host volumes: each is expected to be on its node, also while nothing uses it.
+
+use orch_api::overview::ClusterProblem;
+use orch_model::Namespace;
+use orch_model::node::NodeStatus;
+use orch_state::State;
+
+use super::cluster::failing;
+use super::severity::Severity;
+use crate::command::{command, short_id};
+use crate::volumes::notices::condition;
+
+pub(super) fn problems(state: &State, is_wanted: &dyn Fn(&Namespace) -> bool) -> Vec<(Severity, ClusterProblem)> {
+    let mut problems = Vec::new();
+    for volume in state.host_volumes().filter(|volume| is_wanted(&volume.namespace)) {
+        // A node that is away is a problem of its own.
+        let is_away = state.node(&volume.node_id).is_some_and(|node| node.status != NodeStatus::Ready);
+        if is_away || volume.deleting || volume.mobility.moving.is_some() {
+            continue;
+        }
+        let Some(reason) = condition(state, volume) else { continue };
+        let text = format!("Tasks cannot use the volume: {}", reason.text);
+        let problem = ClusterProblem {
+            namespace: volume.namespace.to_string(),
+            id: volume.id.to_string(),
+            page: "storage".to_owned(),
+            command: command("volume status", &volume.namespace, &["-type=host", &short_id(&volume.id)]),
+            ..failing("volume", &volume.name, "Volume is unavailable", &text)
+        };
+        problems.push((Severity::UnavailableVolume, problem));
+    }
+    problems
+}
