@@ -143,6 +143,9 @@ pub struct GroupReasons {
     pub near_misses: Vec<NearMiss>,
     /// The latest placement of the group, with the scores of the best nodes; `null` if it is no longer known.
     pub placement: Option<AllocMetric>,
+    /// Whether an instance has served and then ended with success, so that nothing restarts it.
+    #[json(omit_empty)]
+    pub has_quit: bool,
     /// Only in jobs with `depends_on`: `waiting`, `pending`, `started`, `healthy`, `completed`, `failed`, `skipped`, or
     /// `unneeded` if it was meant for a failure that has not happened.
     #[json(omit_empty)]

@@ -371,3 +371,25 @@ fn a_compose_project_runs_with_podman() {
     keeps_its_data_until_it_is_removed(&project);
     gives_a_container_what_the_file_says(&project);
 }
+
+#[test]
+fn up_starts_a_service_again_that_has_served_and_ended_with_success() {
+    let project = Project::of(
+        r#"
+name: shop
+services:
+  db:
+    image: busybox:1.36
+    command: sh -c 'until rm /data/end; do sleep 0.2; done; sleep 3'
+    init: true
+    volumes: ["./data:/data"]
+    healthcheck: {test: "true", interval: 1s}
+"#,
+    );
+    let cli = project.agent.cli();
+    project.ok(&["up", "--wait"]);
+    fs::write(project.directory.join("data/end"), "").unwrap();
+    cli.wait_shown(&["job", "why", "shop"], &["It has served, ended with code 0"]);
+    let again = project.run(&["up", "--wait"]);
+    assert!(again.status == Some(0) && again.stderr.contains("Healthy"), "{again:?}");
+}

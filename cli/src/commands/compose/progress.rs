@@ -210,6 +210,9 @@ impl<'a> Moment<'a> {
         if reasons.stage == "waiting" {
             return Stage::Waiting;
         }
+        if reasons.has_quit && self.needs_health(group) {
+            return Stage::Failed("it has exited after it was healthy".to_owned());
+        }
         if reasons.stage == "completed" {
             return Stage::Exited;
         }

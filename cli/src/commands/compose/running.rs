@@ -72,7 +72,7 @@ impl Deployed {
         }
     }
 
-    /// The services that should run and whose instances have all ended, each with whether one has failed.
+    /// The services that should run and whose instances have all ended, each with whether one has failed or quit serving.
     pub(super) async fn ended_services(&self, context: &Context) -> anyhow::Result<BTreeMap<String, bool>> {
         let mut instances = self.instances(context, &self.project.services()).await?;
         let live: Vec<String> = instances
@@ -86,6 +86,20 @@ impl Deployed {
         let mut ended = BTreeMap::new();
         for instance in instances {
             *ended.entry(instance.service).or_default() |= instance.alloc.client_status == ClientStatus::Failed;
+        }
+        if ended.values().all(|has_failed| *has_failed) {
+            return Ok(ended);
+        }
+        for job in &self.jobs {
+            let groups = match retry::read(async || context.client.job_reasons(job.id.as_str()).await).await {
+                Ok(reasons) => reasons.groups,
+                // The leader has yet to write it.
+                Err(error) if error.is_not_found() => continue,
+                Err(error) => return Err(error.into()),
+            };
+            for group in groups.into_iter().filter(|group| group.has_quit) {
+                ended.entry(group.name).and_modify(|has_failed| *has_failed = true);
+            }
         }
         Ok(ended)
     }

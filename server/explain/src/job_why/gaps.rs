@@ -21,8 +21,8 @@ const START: Nanos = Nanos::from_secs(300);
 pub(super) struct Gap {
     pub(super) title: &'static str,
     pub(super) reason: Reason,
-    /// Whether only a user can close it.
-    pub(super) is_final: bool,
+    /// Whether it is a service that has ended, which only a user starts again.
+    pub(super) has_quit: bool,
 }
 
 impl Group<'_> {
@@ -49,13 +49,16 @@ impl Group<'_> {
         if self.tally.complete == 0 {
             return None;
         }
-        let ended = self.current().find(|alloc| alloc.has_quit_serving())?;
+        // A change of the group starts it again.
+        let progress = &self.state.job_row(&self.job.key())?.progress;
+        let mut unchanged = self.current().filter(|alloc| progress.counts_version(self.spec, alloc.job.version));
+        let ended = unchanged.find(|alloc| alloc.has_quit_serving())?;
         let at = time(ended.tasks.iter().map(|task| task.finished_at).max()?);
         let text = format!(
             "It has served, ended with code 0 at {at}, and is restarted only after a failure. If it is done, stop it"
         );
         let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
-        Some(Gap { title: "Service has ended", reason: Reason { text, command, ..Reason::default() }, is_final: true })
+        Some(Gap { title: "Service has ended", reason: Reason { text, command, ..Reason::default() }, has_quit: true })
     }
 
     /// Instances without an allocation. An allocation that has failed is a failure, and no gap.
@@ -68,7 +71,7 @@ impl Group<'_> {
         // Only the scheduler can say what the nodes lack, and not every caller has asked it.
         if self.state.live_evals_of_job(&key).any(|eval| eval.status == EvalStatus::Blocked) {
             let reason = Reason { text: format!("{lead}, and no node has room"), command, ..Reason::default() };
-            return Some(Gap { title: "No node can run it", reason, is_final: false });
+            return Some(Gap { title: "No node can run it", reason, has_quit: false });
         }
         // The allocations of a batch job that has ended may have been collected.
         if self.job.is_batch() && self.state.live_evals_of_job(&key).next().is_none() {
@@ -89,7 +92,7 @@ impl Group<'_> {
             command: crate::command::command(verb, &self.job.namespace, arguments),
             ..Reason::default()
         };
-        Some(Gap { title: "Allocations are missing", reason, is_final: false })
+        Some(Gap { title: "Allocations are missing", reason, has_quit: false })
     }
 
     /// A deployment has deadlines of its own.
@@ -110,7 +113,7 @@ impl Group<'_> {
         };
         let text = format!("Allocation {id} {fact} since {}", time(since));
         let command = command("alloc status", &self.job.namespace, &[&id]);
-        Some(Gap { title, reason: Reason { text, command, ..Reason::default() }, is_final: false })
+        Some(Gap { title, reason: Reason { text, command, ..Reason::default() }, has_quit: false })
     }
 
     /// When an allocation began its present start, if it should be ready by now.

@@ -81,6 +81,7 @@ impl Group<'_> {
             (None, None) => self.title().to_owned(),
         };
         let mut reasons = Reasons::default();
+        let has_quit = gap.as_ref().is_some_and(|gap| gap.has_quit);
         if let Some(gap) = gap {
             reasons.push(Weight::Stuck, gap.reason);
         }
@@ -95,7 +96,10 @@ impl Group<'_> {
         if let Some(draining) = draining {
             reasons.push(draining.weight, draining.reason);
         }
-        self.standing.reasons.iter().for_each(|(weight, reason)| reasons.push(*weight, reason.clone()));
+        // Its dependencies would say that it has done its work.
+        if !has_quit {
+            self.standing.reasons.iter().for_each(|(weight, reason)| reasons.push(*weight, reason.clone()));
+        }
         self.add_progress(&mut reasons);
         self.add_request_limits(&mut reasons);
         if let Some(reason) = &failing_deployment {
@@ -104,7 +108,7 @@ impl Group<'_> {
         let reasons = reasons.sorted();
         let weight = reasons.first().map_or(Weight::Normal, |(weight, _)| *weight);
         let report = self.report(reasons.into_iter().map(|(_, reason)| reason).collect(), holds_drain);
-        ExplainedGroup { report, weight, health, cause, title, failing_deployment }
+        ExplainedGroup { report: GroupReasons { has_quit, ..report }, weight, health, cause, title, failing_deployment }
     }
 
     /// The title of a problem that no task has reported.
@@ -131,7 +135,7 @@ impl Group<'_> {
     const fn health_with(&self, gap: &Gap) -> JobHealth {
         if self.tally.ready > 0 {
             JobHealth::Degraded
-        } else if gap.is_final {
+        } else if gap.has_quit {
             JobHealth::Failing
         } else {
             JobHealth::Waiting
@@ -198,6 +202,7 @@ impl Group<'_> {
             counts: counts.collect(),
             reasons,
             holds_drain,
+            has_quit: false,
             near_misses: self
                 .unplaced
                 .map(|group| group.near_misses.iter().map(near_miss).collect())

@@ -91,6 +91,7 @@ fn a_service_that_has_ended_after_serving_fails_outlasts_collection_and_is_retri
     );
     assert_eq!(verdict(&servers, "db", 0), "failing Service has ended");
     assert_eq!(why(&servers, "db", 0).summary.command, "orch job retry db");
+    assert!(why(&servers, "db", 0).groups[0].has_quit);
     let state = servers.state();
     let forced = GracePeriods { now: state.now(), is_forced: true, ..GracePeriods::default() };
     assert!(!state.may_collect(Garbage::Alloc(state.alloc(&alloc_id(1)).unwrap()), forced));
