@@ -170,7 +170,10 @@ fn check_names(state: &State, format: u16) {
     }
     assert_eq!(held, ["Literal(\"shop.example.com\") default", "OfService(\"shop\") default"]);
     assert_eq!(guessing, 1);
-    assert_eq!(state.standalone_services().map(|service| &service.name).collect::<Vec<_>>(), ["front", "legacy"]);
+    assert_eq!(
+        state.standalone_services().map(|service| &service.name).collect::<Vec<_>>(),
+        ["front", "legacy", "mail"]
+    );
     assert_eq!(state.node_port(30_080).unwrap().service.name, "front");
     assert_eq!(state.standalone_instances(&"default".into(), "legacy")[0].address, "db.test");
 }
