@@ -186,8 +186,8 @@ pub struct AllocReasons {
     pub summary: Reason,
     /// All reasons, the most important one first.
     pub reasons: Vec<Reason>,
-    /// Whether it serves now.
-    pub readiness: AllocReadiness,
+    /// Whether it serves now; `null` if the server does not say.
+    pub readiness: Option<AllocReadiness>,
     /// The problem of one of its tasks or services, also after its end; `null` if there is none.
     pub cause: Option<Cause>,
     /// The nodes that could not run it when it was placed, by reason.
@@ -197,19 +197,16 @@ pub struct AllocReasons {
 }
 
 /// Whether an allocation serves, as its node has reported it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AllocReadiness {
     /// Its tasks run, and its checks pass.
-    #[default]
     Ready,
     /// It has not been ready since its last start, or has ended.
     Unready,
     /// It was ready, and a check has since failed as often as it may.
     Unhealthy,
 }
-
-orch_go_json::plain_fields!(AllocReadiness);
 
 /// A reason, as a sentence without a full stop.
 #[derive(Debug, Clone, PartialEq, GoJson)]

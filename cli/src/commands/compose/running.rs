@@ -273,9 +273,9 @@ impl Instance {
             .max()?;
         // The node counts the failures of a check that has passed before.
         match context.client.allocation_reasons(&self.alloc.id).await.ok()?.readiness {
-            AllocReadiness::Ready => return Some(Health::Healthy),
-            AllocReadiness::Unhealthy => return Some(Health::Unhealthy),
-            AllocReadiness::Unready => {}
+            Some(AllocReadiness::Ready) => return Some(Health::Healthy),
+            Some(AllocReadiness::Unhealthy) => return Some(Health::Unhealthy),
+            Some(AllocReadiness::Unready) | None => {}
         }
         let checks = context.client.allocation_checks(&self.alloc.id).await.ok()?;
         let check = checks.values().max_by_key(|check| check.status != "success")?;

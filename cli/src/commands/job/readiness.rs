@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use orch_api::client::QueryOptions;
 use orch_api::why::AllocReadiness;
 use orch_model::allocation::{ClientStatus, UNCHECKED_WATCH};
@@ -39,7 +39,8 @@ pub(super) async fn wait(context: &Context, job: &Job, group: &TaskGroup, id: &s
         if has_crashed || !matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running) {
             bail!("{}", why.summary.text);
         }
-        if why.readiness == AllocReadiness::Ready && began.elapsed() >= watch.to_std() {
+        let readiness = why.readiness.context("the server does not say whether it is ready: upgrade the servers")?;
+        if readiness == AllocReadiness::Ready && began.elapsed() >= watch.to_std() {
             return Ok(());
         }
         ensure!(began.elapsed() < deadline.max(watch).to_std() + WAIT, "after {deadline}: {}", why.summary.text);

@@ -46,7 +46,7 @@ pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> Alloc
     AllocReasons {
         summary: reasons.first().cloned().unwrap_or_default(),
         reasons,
-        readiness: readiness(alloc),
+        readiness: Some(readiness(alloc)),
         cause: problem.map(|problem| problem.cause),
         excluded: placed
             .map(|explanation| excluded(explanation, &BTreeMap::new(), &|_| Vec::new()))
