@@ -24,10 +24,7 @@ pub fn left_behind(
     for volume in before.host_volumes_of_node(node) {
         if is_visible(&volume.namespace) && !volume.deleting && !moved.contains(&volume.id) {
             let export = command("volume export", &volume.namespace, &[&short_id(&volume.id), "data.tar.zst"]);
-            sentences.push(format!(
-                "Volume {:?} stays on the node, and has no copy elsewhere. To save it: {export}",
-                volume.name
-            ));
+            sentences.push(format!("Volume {:?} stays on the node. To save it: {export}", volume.name));
         }
     }
     let mut of_jobs = BTreeSet::new();
