@@ -35,7 +35,7 @@ fn lapsing_intentions(state: &State, service: &StandaloneService) -> Vec<String>
     warnings
 }
 
-/// `jobs` are those that the service would find.
+/// `jobs` are the candidates for its selector.
 pub fn warnings(state: &State, service: &StandaloneService, jobs: &[&Job]) -> Vec<String> {
     let mut warnings = Vec::new();
     if !state.mesh_offers(&service.key()).is_empty() {

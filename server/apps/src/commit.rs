@@ -87,7 +87,9 @@ pub(crate) fn check(state: &State, rights: &Rights<'_>, commit: &RenderedCommit)
     }
     check_twins(&renderings)?;
     services::check_files(&commit.services, &renderings)?;
-    if let Some(first) = commit.services.first().filter(|_| state.rules() < RULES_WITH_APPS) {
+    if state.rules() < RULES_WITH_APPS
+        && let Some(first) = commit.services.first()
+    {
         return Err(format!("{}: {TooNew}", first.file));
     }
 

@@ -194,14 +194,16 @@ impl Check<'_> {
         })
     }
 
-    /// Those of the submission, and those that a partial one keeps.
+    /// The submitted services. A partial submission also keeps the former services.
     fn all_services(&self, jobs: &[Arc<Rendering>]) -> Result<Vec<Arc<ServiceRendering>>, Rejection> {
         let mut all = self.submission.services.clone();
         if let Some(foreign) = all.iter().find(|sent| sent.service.namespace != self.key.namespace.as_str()) {
             let name = &foreign.service.name;
             return Err(invalid(format!("the service {name:?} is not in the namespace of its application")));
         }
-        if let Some(app) = self.state.app(self.key).filter(|_| self.submission.is_partial) {
+        if self.submission.is_partial
+            && let Some(app) = self.state.app(self.key)
+        {
             let named: BTreeSet<_> = all.iter().map(|sent| sent.service.key()).collect();
             all.extend(app.wanted_services().filter(|former| !named.contains(&former.service.key())).cloned());
         }

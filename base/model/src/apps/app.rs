@@ -23,7 +23,7 @@ pub struct App {
     pub author: Option<SecretHash>,
     /// The folder from which it was last submitted.
     pub folder: Option<Folder>,
-    /// By namespace and name, with those that it has yet to delete.
+    /// By namespace and name. Includes dropped services until they are deleted.
     pub services: Vec<ManagedService>,
     pub is_paused: bool,
     /// Whether no user has asked for that pause. Needs rules 11.

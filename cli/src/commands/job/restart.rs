@@ -239,9 +239,9 @@ async fn restart_until_ready(
     }
     let ready = async {
         let id = started.await?;
-        match job.group(&alloc.task_group).filter(|_| !job.is_batch()) {
-            Some(group) => readiness::wait(context, job, group, &id).await,
-            None => Ok(()),
+        match job.group(&alloc.task_group) {
+            Some(group) if !job.is_batch() => readiness::wait(context, job, group, &id).await,
+            Some(_) | None => Ok(()),
         }
     };
     ready.await.context(NotReady)

@@ -51,7 +51,7 @@ pub(crate) fn changed(app: Option<&App>, mut wanted: Vec<Arc<ServiceRendering>>)
     (!is_unchanged).then_some(wanted)
 }
 
-/// Fails if a command would take a service from somebody else.
+/// Fails if a command would take a service from another application, or replace one that was applied by hand.
 pub(crate) fn refuse_rivals(
     state: &State,
     key: &AppKey,
@@ -78,7 +78,7 @@ pub(crate) fn refuse_rivals(
     }
 }
 
-/// Tries all writes of a revision that `future` has just accepted. It keeps those that the leader would make before the jobs.
+/// Tries all writes of a revision that `future` has just accepted. `future` keeps the writes that precede the jobs.
 pub(crate) fn rehearse(future: &mut State, app: &App, now: Timestamp) -> Result<(), Rejection> {
     let due = due_actions(future, app, now);
     for (managed, action) in &due {

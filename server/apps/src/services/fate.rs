@@ -38,9 +38,12 @@ pub(super) fn judge<'a>(state: &State, app: &'a App, now: Timestamp) -> Vec<(&'a
     app.services.iter().map(|managed| (managed, fate(managed))).collect()
 }
 
-/// What somebody has done to the service or its intentions since its application wrote it.
+/// The drift of the service or its intentions from the last write of its application.
 pub(crate) fn drift(state: &State, managed: &ManagedService) -> Option<String> {
-    let applied = managed.applied.as_ref().filter(|_| managed.is_wanted && !managed.is_due)?;
+    if !managed.is_wanted || managed.is_due {
+        return None;
+    }
+    let applied = managed.applied.as_ref()?;
     match state.standalone_service(&managed.key()) {
         None => Some("The service was deleted".to_owned()),
         Some(stored) if !stored.is_stored_form_of(&applied.service) => Some("The service was changed".to_owned()),

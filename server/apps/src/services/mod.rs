@@ -42,7 +42,7 @@ pub(crate) fn steps(state: &State, future: &mut State, cluster: Cluster<'_>, app
     steps
 }
 
-/// Those that free a node port come before those that may take it.
+/// Actions that may free a node port come first.
 fn due_actions<'a>(state: &State, app: &'a App, now: Timestamp) -> Vec<(&'a ManagedService, ServiceAction)> {
     let mut due = Vec::new();
     for (managed, fate) in judge(state, app, now) {

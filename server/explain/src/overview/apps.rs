@@ -5,7 +5,7 @@
 use orch_api::gitops::GitSource;
 use orch_api::overview::ClusterProblem;
 use orch_model::Namespace;
-use orch_model::apps::{App, ManagedJob, Obstacle};
+use orch_model::apps::{App, ManagedJob};
 use orch_state::State;
 
 use super::cluster::failing;
@@ -63,7 +63,7 @@ fn unwritten_part(state: &State, app: &App, of_jobs: &[(Severity, ClusterProblem
 /// Why the cluster does not have the job as its revision does.
 fn lag<'a>(managed: &'a ManagedJob, of_jobs: &[(Severity, ClusterProblem)]) -> Option<&'a str> {
     if let Some(obstacle) = &managed.obstacle {
-        return Some(Obstacle::reason(obstacle));
+        return Some(obstacle.reason());
     }
     let job = &managed.current().filter(|applied| applied.is_reverted && managed.is_wanted())?.job;
     let is_listed = of_jobs.iter().any(|(_, it)| it.namespace == job.namespace.as_str() && it.id == job.id.as_str());

@@ -30,9 +30,10 @@ pub enum ServiceAction {
 impl ServiceStep {
     pub(super) fn take(&self, tx: &mut Tx<'_>, app: &mut App) -> Result<(), Reply> {
         let stored = tx.state.standalone_service(&self.name).map_or(0, |stored| stored.modify_index);
-        let Some(managed) = app.service_mut(&self.name).filter(|_| stored == self.seen) else {
+        if stored != self.seen {
             return Err(outdated());
-        };
+        }
+        let managed = app.service_mut(&self.name).ok_or_else(outdated)?;
         match &self.action {
             ServiceAction::Refuse(reason) => {
                 managed.refusal.clone_from(reason);

@@ -152,7 +152,7 @@ impl SubmitApp {
         }
         let mut managed = ManagedJob::new(self.key.clone(), Arc::clone(rendering), tx.index);
         let own = former.as_ref().filter(|former| former.app == self.key);
-        // The next write withdraws those that the rendering lacks.
+        // The next write withdraws the intentions that the rendering lacks.
         let intentions = own.map(|own| own.written_intentions().to_vec()).unwrap_or_default();
         let written = former.and_then(|former| former.applied);
         managed.applied = match tx.state.job(&job) {
