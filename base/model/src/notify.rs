@@ -241,3 +241,21 @@ pub enum FaultKind {
     /// The subject is the name of a server that does not vote. Needs rules 11.
     Server,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_are_few_short_and_none_of_orchs_own() {
+        let one = |name: &str, value: &str| check_labels(&[(name.to_owned(), value.to_owned())].into());
+        assert_eq!([one("cluster", "prod"), one("severity", &"x".repeat(64))], [Ok(()), Ok(())]);
+        for (name, value) in
+            [("subject", "x"), ("1a", "x"), ("a-b", "x"), ("a", ""), ("a", "x\ny"), ("a", &"x".repeat(65))]
+        {
+            assert!(one(name, value).is_err(), "{name}={value}");
+        }
+        let many = |count| check_labels(&(0..count).map(|number| (format!("l{number}"), "x".to_owned())).collect());
+        assert!(many(10).is_ok() && many(11).is_err());
+    }
+}
