@@ -62,9 +62,12 @@ impl ClusterMembership {
     /// Forms or joins a cluster, then watches over the membership, until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
         let began = Instant::now();
+        let mut leadership = self.node.leadership();
         while let JoinStep::RetryAfter(pause) = self.step(began).await {
             tokio::select! {
                 () = shutdown.cancelled() => return,
+                // An upgraded server must tell the leader of its rules, or the cluster refuses newer requests.
+                Ok(()) = leadership.changed() => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
