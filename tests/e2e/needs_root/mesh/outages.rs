@@ -115,6 +115,8 @@ fn connections_outlive_agents_and_known_calls_outlive_servers_and_a_reboot() {
     for member in [&db, &web] {
         wait_for_output("false", || Ok(processes::of_alloc(&member.alloc.id).is_empty().to_string()));
     }
+    // Without a server, the caller's node does not hear that the callee is starting again, and holds no call for it.
+    wait_for_output("false", || Ok(db.shell("ss -Hltn sport 80")?.is_empty().to_string()));
     assert_calls();
 }
 
