@@ -286,6 +286,9 @@ impl TaskEvent {
             ..Self::default()
         };
         shown.fill(&event.kind);
+        if let Some(code) = event.code() {
+            shown.detail("code", code.as_str());
+        }
         shown
     }
 
@@ -514,7 +517,7 @@ mod tests {
             is_node_oom: false,
             message: "OOM Killed".into(),
         };
-        let event = TaskEvent::of(&ModelEvent { time: Timestamp(5), kind: EventKind::Terminated(Box::new(end)) });
+        let event = TaskEvent::of(&ModelEvent::new(Timestamp(5), EventKind::Terminated(Box::new(end))));
         assert_eq!((event.r#type.as_str(), event.time, event.exit_code, event.signal), ("Terminated", 5, 137, 9));
         assert_eq!(event.display_message, "Exit Code: 137, Signal: 9, Exit Message: \"OOM Killed\"");
         let details: Vec<_> = event.details.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -523,7 +526,7 @@ mod tests {
             [("exit_code", "137"), ("exit_message", "OOM Killed"), ("oom_killed", "true"), ("signal", "9")]
         );
         let restart = EventKind::Restarting { reason: "Restart within policy".into(), delay: Nanos::from_secs(15) };
-        let event = TaskEvent::of(&ModelEvent { time: Timestamp(5), kind: restart });
+        let event = TaskEvent::of(&ModelEvent::new(Timestamp(5), restart));
         assert_eq!(event.details["start_delay"], "15000000000");
     }
 }

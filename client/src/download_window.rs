@@ -70,7 +70,7 @@ pub(crate) async fn within<F: Future>(
                 () = window.changed() => {}
             }
         } else {
-            announce(format!("Waiting for the node's download window, {window}"));
+            announce(window.to_string());
             window.changed().await;
         }
     }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use orch_model::allocation::Diagnosis;
+
 use crate::spec::TaskId;
 
 /// An error of a driver.
@@ -20,6 +22,13 @@ pub enum Error {
         message: String,
         /// Whether another attempt may succeed.
         recoverable: bool,
+    },
+    /// The image could not be downloaded. Another attempt may succeed.
+    #[error("{message}")]
+    PullFailed {
+        message: String,
+        /// Whether the registry lacks the image.
+        diagnosis: Diagnosis,
     },
     /// The driver has no such task, or no longer.
     #[error("task {0} is not known to the driver")]
@@ -53,12 +62,18 @@ impl Error {
         Self::StartFailed { message: message.to_string(), recoverable: false }
     }
 
+    /// The cause for programs, if the driver knows more than that the start has failed.
+    pub fn diagnosis(&self) -> Option<Box<Diagnosis>> {
+        let Self::PullFailed { diagnosis, .. } = self else { return None };
+        Some(Box::new(diagnosis.clone()))
+    }
+
     /// Whether another attempt to start the task may succeed.
     pub const fn is_recoverable(&self) -> bool {
         match self {
             Self::StartFailed { recoverable, .. } => *recoverable,
             Self::InvalidConfig { .. } | Self::Unsupported { .. } => false,
-            Self::UnknownTask(_) | Self::Failed { .. } => true,
+            Self::PullFailed { .. } | Self::UnknownTask(_) | Self::Failed { .. } => true,
         }
     }
 }

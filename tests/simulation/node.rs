@@ -163,7 +163,7 @@ impl AllocRun {
     }
 
     pub(crate) fn note(&mut self, time: Timestamp, kind: EventKind) {
-        self.task().note(TaskEvent { time, kind });
+        self.task().note(TaskEvent::new(time, kind));
     }
 
     /// The deployment that waits for its health.

@@ -99,10 +99,10 @@ fn check(view: &AllocView, used: u64, limit: u64, exceeded: &mut BTreeSet<AllocI
     let input = if exceeded.insert(id) {
         warn!(alloc_id = %id, used_bytes = used, limit_bytes = limit, "disk limit exceeded");
         metrics::disk_exceeded();
-        TaskInput::Note(event)
+        TaskInput::Note(event.into())
     } else if enforce {
         warn!(alloc_id = %id, used_bytes = used, limit_bytes = limit, "killing allocation: disk limit exceeded");
-        TaskInput::Kill(KillReason::Failed(Box::new(event)))
+        TaskInput::Kill(KillReason::Failed(Box::new(event.into())))
     } else {
         return;
     };

@@ -14,6 +14,7 @@ mod disk_watch;
 pub(crate) mod hooks;
 mod load;
 mod moved_address;
+pub(crate) mod note;
 mod pacing;
 pub(crate) mod ports;
 pub(crate) mod registry;

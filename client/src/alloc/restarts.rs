@@ -55,7 +55,7 @@ mod tests {
 
     fn view(restarts: u32, times: &[i64]) -> AllocView {
         let kind = EventKind::Restarting { reason: "".into(), delay: Nanos::ZERO };
-        let events = times.iter().map(|time| TaskEvent { time: Timestamp(*time), kind: kind.clone() }).collect();
+        let events = times.iter().map(|time| TaskEvent::new(Timestamp(*time), kind.clone())).collect();
         AllocView {
             alloc: Arc::new(testing::alloc(1, &Arc::new(testing::job("shop", 1)))),
             runner: None,

@@ -111,7 +111,7 @@ impl EventLoop {
                     let note = format!("The node goes back to version {}", entry.alloc.job.version);
                     match &next.runner {
                         Some(runner) => {
-                            runner.stop(KillReason::Failed(Box::new(EventKind::TaskSetup(note.into()))));
+                            runner.stop(KillReason::Failed(Box::new(EventKind::TaskSetup(note.into()).into())));
                         }
                         None => self.start(id),
                     }

@@ -129,6 +129,6 @@ fn next_run(ended: &TaskState, now: Timestamp) -> StoredTask {
     let restarts = ended.restarts.saturating_add(1);
     let mut state = TaskState { restarts, last_restart: now, events: ended.events.clone(), ..TaskState::default() };
     let reason = "No server can replace the failed allocation".into();
-    state.note(TaskEvent { time: now, kind: EventKind::Restarting { reason, delay: Nanos::ZERO } });
+    state.note(TaskEvent::new(now, EventKind::Restarting { reason, delay: Nanos::ZERO }));
     StoredTask { run: restarts, state, ..StoredTask::default() }
 }

@@ -15,7 +15,7 @@
 //! # drop(running);
 //! while let Some(update) = updates.recv().await {
 //!     match update {
-//!         Update::Missing(_text) => { /* show it as a task event and go on waiting */ }
+//!         Update::Missing(_text, _awaited) => { /* show it as a task event and go on waiting */ }
 //!         Update::Ready(_change) => { /* all files are written: start the task with `change.env` */ }
 //!         Update::Changed(_change) => { /* apply the change modes of `change.templates` */ }
 //!         Update::Postponed(_text) => { /* show it as a task event; the task goes on with its old file */ }
@@ -39,6 +39,7 @@ mod env_file;
 mod functions;
 mod manager;
 mod markers;
+mod missing;
 mod render;
 mod sandbox;
 mod template;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_go_template::{Error, Limits, LineError, ParsedTemplate};
+use orch_model::allocation::Diagnosis;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
@@ -13,11 +14,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::data::{DataSource, Dependency, Fingerprint};
-use crate::env_file;
 use crate::markers::ChangeMarkers;
 use crate::render::{parse_source, render_parsed};
 use crate::sandbox::{FileStamp, Sandbox, WriteError};
 use crate::template::{Template, Wait};
+use crate::{env_file, missing};
 
 /// Configuration of a [`Manager`].
 #[derive(Debug, Clone)]
@@ -71,7 +72,7 @@ pub enum Update {
     /// Missing dependencies that delay [`Update::Ready`], as text: `Missing: a, b, c, and 2 more`.
     ///
     /// Sent every three seconds at most, and only after a change.
-    Missing(String),
+    Missing(String, Diagnosis),
     /// All templates have been rendered. Sent once.
     Ready(Change),
     /// Files have changed since then.
@@ -142,9 +143,6 @@ const UPDATE_BACKLOG: usize = 16;
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 /// Time between attempts to write a file to a full disk.
 const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
-/// Maximum number of dependencies that an [`Update::Missing`] names.
-const MAX_NAMED: usize = 3;
-
 impl std::fmt::Debug for Manager {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Manager")
@@ -213,9 +211,10 @@ impl Manager {
                     poll_at = Instant::now() + self.config.poll;
                 }
                 Wakeup::ReportMissing => {
-                    let text = self.missing_text();
+                    let missing = self.templates.iter().flat_map(|managed| &managed.missing);
+                    let (text, awaited) = missing::describe(missing, &*self.data);
                     if text != self.reported {
-                        self.send(Update::Missing(text.clone()), shutdown).await;
+                        self.send(Update::Missing(text.clone(), awaited), shutdown).await;
                         self.reported = text;
                     }
                     self.report_at = Instant::now() + REPORT_INTERVAL;
@@ -358,18 +357,6 @@ impl Manager {
     /// Variables from all environment templates.
     fn env(&self) -> BTreeMap<String, String> {
         self.templates.iter().flat_map(|managed| managed.env.clone()).collect()
-    }
-
-    fn missing_text(&self) -> String {
-        let missing: BTreeSet<String> =
-            self.templates.iter().flat_map(|managed| managed.missing.iter().map(Dependency::to_string)).collect();
-        let named: Vec<&str> = missing.iter().take(MAX_NAMED).map(String::as_str).collect();
-        let more = match missing.len().saturating_sub(MAX_NAMED) {
-            0 => String::new(),
-            more => format!(", and {more} more"),
-        };
-        let error = self.data.read_error().map(|error| format!(", and reading fails: {error}")).unwrap_or_default();
-        format!("Missing: {}{more}{error}", named.join(", "))
     }
 
     /// Sends an update, waiting for capacity until shutdown. `next_wakeup` notices a dropped receiver.

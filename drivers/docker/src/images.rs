@@ -9,6 +9,7 @@ use bollard::models::ImageInspect;
 use bollard::query_parameters::{ImportImageOptions, RemoveImageOptions};
 use futures::StreamExt;
 use orch_driver::{DownloadGuard, Error, FetchFrom, TaskId, TaskSpec};
+use orch_model::allocation::{Diagnosis, EventCode};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio_util::io::ReaderStream;
@@ -21,7 +22,7 @@ use crate::dialect::Dialect;
 use crate::engine::{self, Engine};
 use crate::image_record::ImageRecord;
 use crate::platform::Platform;
-use crate::pull::{PullSpec, PullTimeouts, Pulls};
+use crate::pull::{PullError, PullSpec, PullTimeouts, Pulls};
 use crate::reference::Reference;
 use crate::task_config::TaskConfig;
 use orch_model::driver::image::ImageIdentity;
@@ -134,7 +135,7 @@ impl Images {
     /// Pulls or loads the image of a task if necessary.
     ///
     /// # Errors
-    /// [`Error::StartFailed`]. Failed pulls are recoverable, because a registry may only be unavailable for some time.
+    /// [`Error::PullFailed`], or [`Error::StartFailed`] for an archive.
     pub(crate) async fn ensure(&self, spec: &TaskSpec, task: &TaskConfig) -> Result<ImageGuard, Error> {
         let mut reference = Reference::parse(&task.image);
         let mut existing = None;
@@ -243,15 +244,21 @@ impl Images {
         };
         let pulled = self.0.pulls.pull(&self.0.engine, image, timeouts, &spec.progress).await;
         let local = self.find(reference, "").await.ok().flatten();
-        let Err(mut message) = pulled else {
+        let Err(PullError { mut message, absence }) = pulled else {
             local.iter().for_each(|image| self.0.record.add(image, true));
             return Ok(());
         };
+        let mut diagnosis = match absence {
+            Some(absence) => Diagnosis::new(EventCode::ImageNotFound, format!("image {reference} {absence}")),
+            None => Diagnosis::new(EventCode::FailedPull, message.as_str()),
+        };
         // A restart continues with the local image.
         if local.is_some() && task.pull_latest && reference.is_mutable() && !task.force_pull && spec.id.run == 0 {
-            message.push_str("; the node has it, but `latest` is always pulled: give a local image another tag, or set pull_latest = false");
+            let advice = "; the node has it, but `latest` is always pulled: give a local image another tag, or set pull_latest = false";
+            message.push_str(advice);
+            diagnosis.subject = format!("{}{advice}", diagnosis.subject).into();
         }
-        Err(Error::StartFailed { message, recoverable: true })
+        Err(Error::PullFailed { message, diagnosis })
     }
 
     /// Loads an archive into the engine: from `local/`, where artifacts are downloaded to, else from the task's

@@ -39,6 +39,34 @@ pub(crate) struct PullTimeouts {
     pub(crate) idle: Duration,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PullError {
+    pub(crate) message: String,
+    /// Set if the registry lacks the image: the words that follow its name.
+    pub(crate) absence: Option<&'static str>,
+}
+
+impl PullError {
+    /// Engines pass the answer of the registry on as text, with one status for all.
+    fn of_answer(image: &Reference, answer: &str) -> Self {
+        let absence = if answer.contains("repository does not exist") {
+            // Registries do not tell a missing repository from a private one.
+            Some("not found, or it needs credentials")
+        } else if answer.contains("manifest unknown") || answer.ends_with(": not found") {
+            Some("not found")
+        } else {
+            None
+        };
+        Self { message: format!("Failed to pull {image}: {answer}"), absence }
+    }
+}
+
+impl From<String> for PullError {
+    fn from(message: String) -> Self {
+        Self { message, absence: None }
+    }
+}
+
 /// Pulls in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Pulls {
@@ -56,21 +84,18 @@ struct ActivePull {
 struct PullState {
     progress: String,
     /// Set when the pull has finished.
-    result: Option<Result<(), String>>,
+    result: Option<Result<(), PullError>>,
 }
 
 impl Pulls {
     /// Pulls an image, or joins a pull of the same image that is in progress.
-    ///
-    /// # Errors
-    /// A message for the user.
     pub(crate) async fn pull(
         &self,
         engine: &Arc<Engine>,
         image: PullSpec,
         timeouts: PullTimeouts,
         progress: &Progress,
-    ) -> Result<(), String> {
+    ) -> Result<(), PullError> {
         progress.report("Downloading image");
         let pull = self.join(engine, image.clone(), timeouts.idle);
         let mut state = pull.state.clone();
@@ -82,10 +107,10 @@ impl Pulls {
                 finished = timeout_at(deadline, state.wait_for(|state| state.result.is_some())) => {
                     let Ok(finished) = finished else {
                         let secs = timeouts.total.as_secs();
-                        return Err(format!("the pull of {} timed out after {secs} s", image.reference));
+                        return Err(format!("the pull of {} timed out after {secs} s", image.reference).into());
                     };
                     let Ok(state) = finished else {
-                        return Err(format!("the pull of {} was aborted", image.reference));
+                        return Err(format!("the pull of {} was aborted", image.reference).into());
                     };
                     return state.result.clone().unwrap_or(Ok(()));
                 }
@@ -126,8 +151,8 @@ async fn download(
     image: &PullSpec,
     idle: Duration,
     state: &watch::Sender<PullState>,
-) -> Result<(), String> {
-    let failed = |error| format!("Failed to pull {}: {}", image.reference, engine::describe(&error));
+) -> Result<(), PullError> {
+    let failed = |error| PullError::of_answer(&image.reference, &engine::describe(&error));
     // The engine sends no header before the registry has answered, so `engine_timeout` would cap the pull's own timeouts.
     let docker = engine.client().map_err(failed)?.with_timeout(Duration::MAX);
     let authorize =
@@ -153,7 +178,7 @@ async fn download(
         let update =
             update.map_err(|_| format!("the pull of {} made no progress for {} s", image.reference, idle.as_secs()))?;
         let Some(update) = update.transpose().map_err(failed)? else {
-            let unconfirmed = || format!("Failed to pull {}: `podman pull` shows the reason", image.reference);
+            let unconfirmed = || format!("Failed to pull {}: `podman pull` shows the reason", image.reference).into();
             return is_confirmed.then_some(()).ok_or_else(unconfirmed);
         };
         is_confirmed |= update.id.is_some();
@@ -252,7 +277,7 @@ mod tests {
             Self { engine, requests, finish, _directory: directory, _server: server }
         }
 
-        async fn pull(&self, pulls: &Pulls, platform: &str, total_ms: u64, idle_ms: u64) -> Result<(), String> {
+        async fn pull(&self, pulls: &Pulls, platform: &str, total_ms: u64, idle_ms: u64) -> Result<(), PullError> {
             let reference = Reference::parse("redis:7");
             let image = PullSpec { reference, platform: platform.to_owned(), credentials: None, is_insecure: false };
             let timeouts =
@@ -283,9 +308,9 @@ mod tests {
     async fn a_pull_ends_after_its_total_or_idle_timeout() {
         let slow = SlowEngine::new("");
         let pulls = Pulls::default();
-        let late = slow.pull(&pulls, "", 50, 60_000).await.unwrap_err();
+        let late = slow.pull(&pulls, "", 50, 60_000).await.unwrap_err().message;
         assert!(late.contains("redis:7 timed out"), "{late}");
-        let idle = slow.pull(&pulls, "", 60_000, 50).await.unwrap_err();
+        let idle = slow.pull(&pulls, "", 60_000, 50).await.unwrap_err().message;
         assert!(idle.contains("made no progress"), "{idle}");
     }
 
@@ -293,8 +318,26 @@ mod tests {
     async fn an_error_of_the_registry_is_reported() {
         let slow = SlowEngine::new("{\"errorDetail\":{\"message\":\"denied\"},\"error\":\"denied\"}\n");
         slow.finish.send_replace(true);
-        let refused = slow.pull(&Pulls::default(), "", 60_000, 60_000).await.unwrap_err();
+        let refused = slow.pull(&Pulls::default(), "", 60_000, 60_000).await.unwrap_err().message;
         assert_eq!(refused, "Failed to pull redis:7: denied");
+    }
+
+    #[test]
+    fn a_missing_image_is_told_from_other_failures() {
+        for (answer, expected) in [
+            ("manifest for bb:2 not found: manifest unknown: manifest unknown", Some("not found")),
+            (
+                "failed to resolve reference \"docker.io/library/bb:2\": docker.io/library/bb:2: not found",
+                Some("not found"),
+            ),
+            (
+                "pull access denied for bb, repository does not exist or may require 'docker login'",
+                Some("not found, or it needs credentials"),
+            ),
+            ("connection refused", None),
+        ] {
+            assert_eq!(PullError::of_answer(&Reference::parse("bb:2"), answer).absence, expected, "{answer}");
+        }
     }
 
     #[test]

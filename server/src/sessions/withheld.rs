@@ -1,20 +1,35 @@
 //! Parts of a client's updates that are left out while an older server could not read them.
 
+use std::sync::Arc;
+
 use orch_model::Allocation;
-use orch_model::allocation::{AllocServices, AllocUpdate, TaskState};
+use orch_model::allocation::{AllocServices, AllocUpdate, EventKind, TaskState};
 use orch_model::job::Service;
 use orch_state::RULES_WITH_EXACT_NAMES;
 
 /// Removes what `rules` do not know. Returns the rules under which the client must report again, or 0.
 pub(super) fn remove_unknown(update: &mut AllocUpdate, rules: u16) -> u16 {
-    // Both fields came with these rules.
-    let is_unknown = |task: &TaskState| task.guesses_namespaces || task.request_limit > 0;
-    if rules >= RULES_WITH_EXACT_NAMES || !update.tasks.iter().any(is_unknown) {
+    // All of these fields came with these rules.
+    if rules >= RULES_WITH_EXACT_NAMES {
         return 0;
     }
-    let known = |task: &TaskState| TaskState { guesses_namespaces: false, request_limit: 0, ..task.clone() };
-    update.tasks = update.tasks.iter().map(known).collect();
-    RULES_WITH_EXACT_NAMES
+    let reported = (Arc::clone(&update.tasks), update.services.clone());
+    update.tasks = update.tasks.iter().map(known_part).collect();
+    if let Some(services) = &mut update.services {
+        Arc::make_mut(services).services.iter_mut().for_each(|report| report.is_unanswered = false);
+    }
+    if (&update.tasks, &update.services) == (&reported.0, &reported.1) { 0 } else { RULES_WITH_EXACT_NAMES }
+}
+
+fn known_part(task: &TaskState) -> TaskState {
+    let mut known = TaskState { guesses_namespaces: false, request_limit: 0, ..task.clone() };
+    for event in &mut known.events {
+        event.diagnosis = None;
+        if let EventKind::Terminated(end) = &mut event.kind {
+            end.is_node_oom = false;
+        }
+    }
+    known
 }
 
 fn is_in_mesh(services: &AllocServices) -> bool {
@@ -41,9 +56,8 @@ pub(super) fn may_be_incomplete(alloc: &Allocation) -> bool {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
-    use orch_model::allocation::{ClientStatus, MeshAddress, ServiceReport};
+    use orch_model::allocation::{ClientStatus, MeshAddress, ServiceReport, TaskEvent};
     use orch_model::job::ConsulConnect;
     use orch_model::testing;
 
@@ -60,6 +74,28 @@ mod tests {
                 services: None,
             };
             assert_eq!((remove_unknown(&mut update, rules), update.tasks[0].guesses_namespaces), expected);
+        }
+    }
+
+    #[test]
+    fn codes_are_withheld_from_older_servers_and_asked_for_again() {
+        let plain = TaskEvent::new(orch_model::Timestamp(1), EventKind::Received);
+        let diagnosed = TaskEvent { diagnosis: Some(Box::default()), ..plain.clone() };
+        let update = |event: &TaskEvent, is_unanswered| AllocUpdate {
+            id: orch_model::AllocId::default(),
+            client_status: ClientStatus::Running,
+            tasks: [TaskState { events: vec![event.clone()], ..TaskState::default() }].into(),
+            health: None,
+            services: Some(Arc::new(AllocServices {
+                services: vec![ServiceReport { is_unanswered, ..ServiceReport::default() }],
+                ..AllocServices::default()
+            })),
+        };
+        for (mut sent, expected) in
+            [(update(&diagnosed, false), 11), (update(&plain, true), 11), (update(&plain, false), 0)]
+        {
+            assert_eq!(remove_unknown(&mut sent, 10), expected);
+            assert_eq!(sent, update(&plain, false));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{Diagnosis, EventCode};
 use crate::time::{Nanos, Timestamp};
 
 /// An event of a task.
@@ -11,6 +12,20 @@ pub struct TaskEvent {
     pub time: Timestamp,
     /// Type and details.
     pub kind: EventKind,
+    /// Its cause, if its type does not say all that a program needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagnosis: Option<Box<Diagnosis>>,
+}
+
+impl TaskEvent {
+    pub const fn new(time: Timestamp, kind: EventKind) -> Self {
+        Self { time, kind, diagnosis: None }
+    }
+
+    /// The code of its diagnosis.
+    pub fn code(&self) -> Option<EventCode> {
+        self.diagnosis.as_ref().map(|diagnosis| diagnosis.code)
+    }
 }
 
 /// Type of a task event, with its details.

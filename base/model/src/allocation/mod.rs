@@ -13,6 +13,7 @@ use crate::time::{Nanos, Timestamp};
 use crate::units::Usage;
 use crate::volume::VolumeAsk;
 
+mod diagnosis;
 mod event;
 mod expectations;
 mod explain;
@@ -23,6 +24,7 @@ mod status;
 mod succession;
 mod task_state;
 
+pub use diagnosis::{Diagnosis, EventCode};
 pub use event::{EventKind, TaskEvent, Termination};
 pub use expectations::UNCHECKED_WATCH;
 pub use explain::{Score, ScoreEntry, Scorer};

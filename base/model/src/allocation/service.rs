@@ -99,6 +99,9 @@ pub struct ServiceReport {
     /// The check that fails, and how: `check GET /health: 404`. Empty if none does, or only since a moment.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failure: String,
+    /// Whether that check has had no answer, as from a program that is still starting. A status such as 404 is an answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unanswered: bool,
     /// Set if the service is in the mesh, and its node knows the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshAddress>,

@@ -6,6 +6,7 @@
 //! The checks belong to the runner of their allocation.
 
 pub(crate) mod consul;
+mod failure;
 pub(crate) mod monitor;
 pub(crate) mod plan;
 pub(crate) mod reporter;

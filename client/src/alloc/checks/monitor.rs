@@ -11,6 +11,7 @@ use orch_model::allocation::{AllocServices, ServiceKey, ServiceReport, ServiceSt
 use orch_model::seed::Seed;
 use orch_model::{AllocId, Nanos, Timestamp};
 
+use super::failure::ReportedFailure;
 use super::plan::{OnUpdate, PlannedCheck, PlannedService, ServicePlan};
 use crate::alloc::runner::ChecksState;
 use crate::probe::{CheckVerdict, Outcome, Probe};
@@ -26,9 +27,6 @@ const AWAITED_INTERVAL: Nanos = Nanos::from_millis(5);
 const AWAITED_FRACTION: i64 = 50;
 /// Grace period before the failing check of a new instance is reported. Most instances are ready by then.
 const FAILURE_DELAY: Nanos = Nanos::from_secs(2);
-/// Different failures that are reported until a check passes again. Each costs an entry in the log.
-const MAX_FAILURE_TEXTS: u8 = 3;
-
 /// A task, as far as its services depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TaskRun {
@@ -93,8 +91,7 @@ struct MonitoredCheck {
     /// Since when it has been failing, for `check_restart`.
     unhealthy_since: Option<Timestamp>,
     last: Option<(Timestamp, Outcome)>,
-    /// The failure text for the servers, and the number of such texts since the check last passed.
-    failure: Option<(String, u8)>,
+    failure: Option<ReportedFailure>,
 }
 
 impl ServiceMonitor {
@@ -224,7 +221,8 @@ impl ServiceMonitor {
             port: service.plan.port,
             is_restarting: service.was_down && service.status() == ServiceStatus::Critical,
             variables: service.plan.variables.clone(),
-            failure: service.failure().unwrap_or_default().to_owned(),
+            failure: service.failure().map(|failure| failure.text.clone()).unwrap_or_default(),
+            is_unanswered: service.failure().is_some_and(|failure| failure.is_unanswered),
             mesh: service.plan.mesh.map(|port| port.address),
         };
         AllocServices {
@@ -315,9 +313,8 @@ impl MonitoredService {
         if warns { ServiceStatus::Warning } else { ServiceStatus::Passing }
     }
 
-    fn failure(&self) -> Option<&str> {
-        let mut failures = self.checks.iter().filter_map(|check| check.failure.as_ref());
-        failures.next().filter(|_| self.is_up()).map(|(text, _)| text.as_str())
+    fn failure(&self) -> Option<&ReportedFailure> {
+        if self.is_up() { self.checks.iter().find_map(|check| check.failure.as_ref()) } else { None }
     }
 
     fn tasks_changed(&mut self, now: Timestamp, runs: Vec<TaskRun>) {
@@ -433,21 +430,7 @@ impl MonitoredCheck {
         let Some((_, outcome)) = self.last.as_ref().filter(|(_, last)| last.verdict == CheckVerdict::Critical) else {
             return;
         };
-        let label = &self.plan.label;
-        // The body of a response and the output of a script may be secret, and may differ each time.
-        let text = match *self.plan.probe {
-            Probe::Port { port, .. } | Probe::PublishedPort { port, .. } => {
-                format!("{label} {port} accepts no connections")
-            }
-            Probe::Script { .. } => format!("{label} fails"),
-            _ if outcome.status_code > 0 => format!("{label}: {}", outcome.status_code),
-            _ => format!("{label}: {}", outcome.output),
-        };
-        match &self.failure {
-            Some((known, count)) if *known == text || *count >= MAX_FAILURE_TEXTS => {}
-            Some((_, count)) => self.failure = Some((text, count + 1)),
-            None => self.failure = Some((text, 1)),
-        }
+        ReportedFailure::update(&mut self.failure, &self.plan, outcome);
     }
 
     /// Time until the next run, if there is one.

@@ -1,6 +1,8 @@
 //! Errors of hooks.
 
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventKind};
+
+use crate::alloc::note::Note;
 
 /// Why a task could not be prepared. The variant decides the task's event, and whether the restart policy applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,20 +30,24 @@ pub(crate) enum PrepareError {
         message: String,
         /// Whether a retry is pointless, because the job is wrong.
         permanent: bool,
+        diagnosis: Option<Box<Diagnosis>>,
     },
 }
 
 impl PrepareError {
     /// The task event that reports the error, and whether the restart policy applies.
-    pub(crate) fn into_event(self) -> (EventKind, bool) {
-        match self {
+    pub(crate) fn into_event(self) -> (Note, bool) {
+        let (kind, is_recoverable) = match self {
             Self::Invalid(error) => (EventKind::FailedValidation(error.into()), false),
             Self::Unplaceable(error) => (EventKind::SetupFailure(error.into()), false),
             Self::Setup(error) => (EventKind::SetupFailure(error.into()), true),
             Self::Artifacts { message, permanent } => (EventKind::FailedArtifactDownload(message.into()), !permanent),
             Self::Template { message, permanent } => (EventKind::Template(message.into()), !permanent),
-            Self::Driver { message, permanent } => (EventKind::DriverFailure(message.into()), !permanent),
-        }
+            Self::Driver { message, permanent, diagnosis } => {
+                return (Note { kind: EventKind::DriverFailure(message.into()), diagnosis }, !permanent);
+            }
+        };
+        (kind.into(), is_recoverable)
     }
 
     pub(crate) fn into_message(self) -> String {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use orch_driver::{Driver, TaskSpec};
 use orch_model::Allocation;
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventCode};
 use orch_model::job::{Task, TaskGroup, VolumeMount, check_task_name};
 use orch_thread_safe::ThreadSafe;
 use tokio::time::Instant;
@@ -112,7 +112,10 @@ impl TaskSetup {
 
     /// Runs a download within the hours that the node allows for it.
     async fn in_download_window<F: Future>(&self, download: impl FnMut() -> F) -> F::Output {
-        let announce = |message: String| self.reporter.event(EventKind::TaskSetup(message.into()));
+        let announce = |window: String| {
+            let subject = format!("the node's download window, {window}");
+            self.reporter.wait(Diagnosis::new(EventCode::AwaitsDownloadWindow, subject));
+        };
         crate::download_window::within(self.context.config.download_window, announce, download).await
     }
 

@@ -1,16 +1,17 @@
 //! Reports of hooks to the runner of their allocation.
 
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventKind};
 use tokio::sync::{mpsc, oneshot};
 
 use super::effects::{Changed, Effects};
+use crate::alloc::note::Note;
 use crate::alloc::runner::{HoldRequest, TaskRequestError};
 
 /// A report about a task, from a hook or from the template rendering that it started.
 #[derive(Debug)]
 pub(crate) enum TaskReport {
     /// An event for the task's state.
-    Event(EventKind),
+    Event(Note),
     /// Files of the task have changed: their `change_mode` applies.
     Changed(Changed, Effects),
     /// A template can no longer be rendered. The task fails with this event.
@@ -39,8 +40,13 @@ impl TaskReporter {
     }
 
     /// Adds an event to the task's state. It is dropped if the runner is overloaded.
-    pub(crate) fn event(&self, kind: EventKind) {
-        let _full_or_ended = self.sender.try_send((self.index, TaskReport::Event(kind)));
+    pub(crate) fn event(&self, note: impl Into<Note>) {
+        let _full_or_ended = self.sender.try_send((self.index, TaskReport::Event(note.into())));
+    }
+
+    /// Says what the setup of the task waits for.
+    pub(crate) fn wait(&self, awaited: Diagnosis) {
+        self.event(Note::wait(awaited));
     }
 
     /// Sends a report, waiting while the queue is full.

@@ -66,7 +66,7 @@ impl AllocRunner {
                 self.step(AllocInput::Task(index, TaskInput::Reload { reason }));
             }
             TaskReport::TemplateFailed(event) => {
-                let reason = KillReason::Failed(Box::new(event));
+                let reason = KillReason::Failed(Box::new(event.into()));
                 self.step(AllocInput::Task(index, TaskInput::Kill(reason)));
             }
         }

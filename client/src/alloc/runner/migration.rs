@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use orch_client_rules::succession::PreviousAlloc;
 use orch_failure::{Backoff, ErrorChain};
 use orch_model::AllocId;
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventCode, EventKind};
 use orch_node_api::Body;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -23,6 +23,7 @@ use tracing::{info, warn};
 use super::AllocRunner;
 use super::machine::{AllocInput, TaskInput};
 use crate::alloc::dir::{AllocDir, snapshot};
+use crate::alloc::note::Note;
 use crate::context::Context;
 use crate::error::Error;
 use crate::session::tunnel;
@@ -54,7 +55,7 @@ impl AllocRunner {
             return true;
         }
         self.report().await;
-        let (obstacle, mut obstacles) = watch::channel(String::new());
+        let (obstacle, mut obstacles) = watch::channel(Diagnosis::default());
         let migration = Migration {
             obstacle,
             is_moving: AtomicBool::new(false),
@@ -73,7 +74,8 @@ impl AllocRunner {
                 Ok(_) = desired.wait_for(|desired| desired.stop.is_some() && !is_moving()) => break None,
                 Ok(()) = obstacles.changed() => {}
             }
-            self.note_setup(&obstacles.borrow_and_update());
+            let awaited = obstacles.borrow_and_update().clone();
+            self.note_for_all(&Note::wait(awaited));
             self.report().await;
         };
         let message = match outcome {
@@ -102,10 +104,13 @@ impl AllocRunner {
     }
 
     fn note_setup(&mut self, message: &str) {
+        self.note_for_all(&EventKind::TaskSetup(message.into()).into());
+    }
+
+    fn note_for_all(&mut self, note: &Note) {
         let now = self.clock.now();
         for index in 0..self.queues.len() {
-            let event = EventKind::TaskSetup(message.into());
-            self.machine.step(now, AllocInput::Task(index, TaskInput::Note(event)));
+            self.machine.step(now, AllocInput::Task(index, TaskInput::Note(note.clone())));
         }
     }
 }
@@ -116,7 +121,7 @@ struct Migration {
     dir: AllocDir,
     tasks: Vec<String>,
     /// Why the last attempt has failed, as an event of the tasks.
-    obstacle: watch::Sender<String>,
+    obstacle: watch::Sender<Diagnosis>,
     /// Whether a disk of this node is being moved. Unlike a download, that cannot be cancelled.
     is_moving: AtomicBool,
 }
@@ -173,8 +178,9 @@ impl Migration {
             if Instant::now() >= end {
                 return Err(failed(error));
             }
-            let event = format!("Waiting for the data of allocation {}: {error}", id.short());
-            self.obstacle.send_if_modified(|last| std::mem::replace(last, event) != *last);
+            let subject = format!("the data of allocation {}", id.short());
+            let awaited = Diagnosis::new(EventCode::AwaitsMigration, subject).because(error);
+            self.obstacle.send_if_modified(|last| std::mem::replace(last, awaited) != *last);
             tokio::time::sleep(delay).await;
         }
     }

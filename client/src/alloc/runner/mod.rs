@@ -399,7 +399,7 @@ impl AllocRunner {
         }
         for (index, reason) in reasons {
             let event = EventKind::AllocUnhealthy(reason.into());
-            self.machine.step(now, AllocInput::Task(index, TaskInput::Note(event)));
+            self.machine.step(now, AllocInput::Task(index, TaskInput::Note(event.into())));
             self.save(index);
         }
     }

@@ -206,7 +206,7 @@ impl AllocRunner {
 
     /// Adds an event to the first task, because groups have none of their own.
     pub(super) fn note_problem(&mut self, message: String) {
-        self.step(AllocInput::Task(0, TaskInput::Note(EventKind::TaskSetup(message.into()))));
+        self.step(AllocInput::Task(0, TaskInput::Note(EventKind::TaskSetup(message.into()).into())));
     }
 
     /// Asks the driver for the address of a task that has just started, if a service needs it.

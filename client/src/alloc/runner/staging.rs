@@ -12,6 +12,7 @@ use super::AllocRunner;
 use super::handle::StartGate;
 use super::machine::{AllocInput, TaskInput};
 use crate::alloc::hooks;
+use crate::alloc::note::Note;
 
 /// How the staging of an allocation has ended.
 #[derive(Debug)]
@@ -19,7 +20,7 @@ pub(super) enum Staged {
     /// The allocation begins, or stops if that was requested.
     Done,
     /// A download has failed with this event.
-    Failed(EventKind),
+    Failed(Note),
     /// The agent stops.
     Detached,
 }
@@ -56,7 +57,7 @@ impl AllocRunner {
                         self.is_downloading.store(false, Ordering::Release);
                         let note = EventKind::TaskSetup("Ready to start when the previous allocation has ended".into());
                         if gate == StartGate::Closed {
-                            self.step_tasks(&TaskInput::Note(note));
+                            self.step_tasks(&TaskInput::Note(note.into()));
                         }
                     }
                     Err(event) => break Staged::Failed(event),

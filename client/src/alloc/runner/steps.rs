@@ -55,15 +55,15 @@ impl AllocRunner {
             TaskAction::Start { .. } => Box::pin(async move {
                 let Some(spec) = spec else {
                     let message = "the task is not prepared".to_owned();
-                    return done(TaskInput::StartFailed { message, recoverable: true });
+                    return done(TaskInput::StartFailed { message, recoverable: true, diagnosis: None });
                 };
                 let cancel = if driver.gives_up_starts() { cancel } else { CancellationToken::new() };
                 done(match cancel.run_until_cancelled(driver.start(*spec)).await {
                     Some(Ok(handle)) => TaskInput::Started(handle),
                     None => TaskInput::Cancelled,
                     Some(Err(error)) => {
-                        let recoverable = error.is_recoverable();
-                        TaskInput::StartFailed { message: ErrorChain(&error).to_string(), recoverable }
+                        let (recoverable, diagnosis) = (error.is_recoverable(), error.diagnosis());
+                        TaskInput::StartFailed { message: ErrorChain(&error).to_string(), recoverable, diagnosis }
                     }
                 })
             }),
@@ -99,7 +99,9 @@ impl AllocRunner {
                 Box::pin(async move {
                     let input = match driver.confine(&id, &cores).await {
                         Ok(()) | Err(orch_driver::Error::UnknownTask(_)) => None,
-                        Err(error) => Some(TaskInput::Note(EventKind::Driver(ErrorChain(&error).to_string().into()))),
+                        Err(error) => {
+                            Some(TaskInput::Note(EventKind::Driver(ErrorChain(&error).to_string().into()).into()))
+                        }
                     };
                     IoResult { index, queued: true, input, ..IoResult::default() }
                 })
@@ -156,7 +158,7 @@ impl AllocRunner {
         self.io.push(Box::pin(async move {
             let input = hooks::task::resume(&setup).await.err().map(|error| {
                 let event = EventKind::Template(error.into_message().into());
-                TaskInput::Kill(KillReason::Failed(Box::new(event)))
+                TaskInput::Kill(KillReason::Failed(Box::new(event.into())))
             });
             IoResult { index, resumed: input.is_none(), input, ..IoResult::default() }
         }));
@@ -193,7 +195,7 @@ impl AllocRunner {
                     }
                 }
             }
-            let input = failure.map(|event| TaskInput::Kill(KillReason::Failed(Box::new(event))));
+            let input = failure.map(|event| TaskInput::Kill(KillReason::Failed(Box::new(event.into()))));
             IoResult { index, input, ..IoResult::default() }
         }));
     }

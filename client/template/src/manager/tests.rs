@@ -1,5 +1,6 @@
 use std::fs;
 
+use orch_model::allocation::EventCode;
 use orch_model::service::{ServiceRegistration, ServiceStub};
 use parking_lot::Mutex;
 
@@ -149,18 +150,26 @@ async fn missing_dependencies_delay_the_task_and_are_reported_every_three_second
     let mut running = test.start(vec![inline(text, "local/x"), inline("y", "local/y")]);
     let (update, took) = running.timed().await;
     let names = ["a", "b", "c"].map(|name| format!("nomad.var.block({name})")).join(", ");
-    assert_eq!(update, Update::Missing(format!("Missing: {names}, and 2 more")));
+    let awaited = Diagnosis::new(EventCode::AwaitsVariable, "variable a, variable b, variable c, and 2 more");
+    let awaited = Diagnosis { name: "a".into(), ..awaited };
+    assert_eq!(update, Update::Missing(format!("Missing: {names}, and 2 more"), awaited));
     assert!(took >= Duration::from_secs(3), "{took:?}");
     assert_eq!(test.read("local/y"), "y", "templates without dependencies are written at once");
     for name in ["a", "c", "d"] {
         test.data.set(name, name);
     }
     let (update, took) = running.timed().await;
-    assert_eq!(update, Update::Missing("Missing: nomad.var.block(b), nomad.var.block(e)".into()));
+    assert!(
+        matches!(&update, Update::Missing(text, _) if text == "Missing: nomad.var.block(b), nomad.var.block(e)"),
+        "{update:?}"
+    );
     assert!(took >= Duration::from_secs(2), "{took:?}");
     test.data.set("error", "");
     let update = running.next().await;
-    assert!(matches!(&update, Update::Missing(text) if text.ends_with("fails: the answer is too large")), "{update:?}");
+    assert!(
+        matches!(&update, Update::Missing(text, _) if text.ends_with("fails: the answer is too large")),
+        "{update:?}"
+    );
     test.data.set("b", "b");
     test.data.set("e", "e");
     assert_eq!(running.next().await, Update::Ready(change(&[0, 1])));
@@ -237,7 +246,10 @@ async fn a_changed_file_is_detected() {
         inline("{{ file \"local/in\" }}", "local/first"),
     ]);
     let (update, _) = running.timed().await;
-    assert_eq!(update, Update::Missing("Missing: file(local/first), file(local/in)".into()));
+    assert!(
+        matches!(&update, Update::Missing(text, _) if text == "Missing: file(local/first), file(local/in)"),
+        "{update:?}"
+    );
     test.write("local/in", "one");
     assert_eq!(running.next().await, Update::Ready(change(&[0, 1])), "a template may read the output of another one");
     assert_eq!(test.read("local/second"), "<one>");

@@ -241,7 +241,7 @@ async fn a_failure_of_the_current_version_comes_before_those_of_earlier_ones() {
     for (version, message) in [(0, "old cause"), (1, "new cause")] {
         servers.register(Job { priority: (50 + version).into(), ..job("web") }, 1000 + version);
         servers.place("web", 1000 + version, &[version + 1]);
-        let events = [TaskEvent { time: Timestamp(1), kind: EventKind::FailedArtifactDownload(message.into()) }];
+        let events = [TaskEvent::new(Timestamp(1), EventKind::FailedArtifactDownload(message.into()))];
         let tasks = Arc::from([TaskState { events: events.into(), ..TaskState::default() }]);
         let client_status = if version == 0 { ClientStatus::Failed } else { ClientStatus::Pending };
         let update = AllocUpdate { id: alloc_id(version + 1), client_status, tasks, health: None, services: None };
@@ -308,7 +308,7 @@ async fn a_drain_names_the_replacement_that_it_waits_for_and_when_it_gives_up() 
     servers.commit(Plan { placements: vec![Placement { node_id, ..placement(2) }], ..servers.plan(&key, 1000) });
     let gives_up = servers.state().now().plus(Nanos::from_secs(300));
     let mut task = TaskState::default();
-    task.note(TaskEvent { time: Timestamp(1), kind: EventKind::DriverFailure("no such image".into()) });
+    task.note(TaskEvent::new(Timestamp(1), EventKind::DriverFailure("no such image".into())));
     let tasks = Arc::from([task]);
     let update =
         AllocUpdate { id: alloc_id(2), client_status: ClientStatus::Pending, tasks, health: None, services: None };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_failure::Backoff;
 use orch_model::AllocId;
-use orch_model::allocation::EventKind;
+use orch_model::allocation::Diagnosis;
 use orch_model::csi::CsiAsk;
 use orch_model::csi::calls::MountAnswer;
 
@@ -69,7 +69,7 @@ async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, P
     let mut announce = |cause: &str| {
         if announced != cause {
             cause.clone_into(&mut announced);
-            setup.reporter.event(EventKind::TaskSetup(format!("Waiting for volume {id}: {cause}").into()));
+            setup.reporter.wait(Diagnosis::of_volume(id, cause.to_string()));
         }
     };
     let refused = |why: &str| PrepareError::Unplaceable(format!("cannot mount volume {id}: {why}"));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orch_client_rules::writers::Rival;
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventKind};
 use orch_model::{AllocId, Allocation};
 use tracing::warn;
 
@@ -52,11 +52,12 @@ fn writes_by_host_path(alloc: &Allocation) -> bool {
 
 fn announce(setup: &TaskSetup, rival: &Rival) {
     let Rival { volume, alloc, is_tolerated } = rival;
-    let text = if *is_tolerated {
-        warn!(alloc_id = %setup.alloc.id, volume, other = %alloc, "two jobs write to a single-writer volume");
-        format!("Warning: volume {volume} is for a single writer, but allocation {} writes to it, too", alloc.short())
-    } else {
-        format!("Waiting for volume {volume}: allocation {} has not ended yet", alloc.short())
-    };
+    if !*is_tolerated {
+        let cause = format!("allocation {} has not ended yet", alloc.short());
+        return setup.reporter.wait(Diagnosis::of_volume(volume, cause));
+    }
+    warn!(alloc_id = %setup.alloc.id, volume, other = %alloc, "two jobs write to a single-writer volume");
+    let text =
+        format!("Warning: volume {volume} is for a single writer, but allocation {} writes to it, too", alloc.short());
     setup.reporter.event(EventKind::TaskSetup(text.into()));
 }

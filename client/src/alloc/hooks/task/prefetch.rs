@@ -8,7 +8,6 @@ use orch_failure::ErrorChain;
 use orch_fetch::Download;
 use orch_model::Allocation;
 use orch_model::admission::reads_remote_data;
-use orch_model::allocation::EventKind;
 use orch_model::identity::ConsulIdentities;
 use orch_model::job::check_task_name;
 use parking_lot::Mutex;
@@ -19,6 +18,7 @@ use super::users::UserHook;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup, artifacts, identity, spec};
 use crate::alloc::dir::AllocDir;
 use crate::alloc::hooks::allocation;
+use crate::alloc::note::Note;
 use crate::context::Context;
 
 /// Attempts while a server is reachable. Without one, the link is taken to be down, and attempts do not count.
@@ -56,7 +56,7 @@ pub(crate) fn needs_link(alloc: &Allocation) -> bool {
 }
 
 /// Downloads and verifies the artifacts, the image and the program of a task. The error is the event with which the task fails.
-pub(crate) async fn prefetch(setup: TaskSetup) -> Result<(), EventKind> {
+pub(crate) async fn prefetch(setup: TaskSetup) -> Result<(), Note> {
     let mut attempts = 0;
     loop {
         let Err(error) = attempt(&setup).await else { return Ok(()) };
@@ -135,11 +135,19 @@ async fn check_program(setup: &TaskSetup, spec: &TaskSpec) -> Result<(), Prepare
         || task.dispatch_payload.is_some()
         || group.tasks.len() > 1
         || (group.has_sticky_disk() && task.artifacts.is_empty());
-    if may_come_later { Ok(()) } else { Err(PrepareError::Driver { message: reason, permanent: true }) }
+    if may_come_later {
+        Ok(())
+    } else {
+        Err(PrepareError::Driver { message: reason, permanent: true, diagnosis: None })
+    }
 }
 
 fn driver_failure(error: orch_driver::Error) -> PrepareError {
-    PrepareError::Driver { message: ErrorChain(&error).to_string(), permanent: !error.is_recoverable() }
+    PrepareError::Driver {
+        message: ErrorChain(&error).to_string(),
+        permanent: !error.is_recoverable(),
+        diagnosis: error.diagnosis(),
+    }
 }
 
 fn has_variables(value: Option<&serde_json::Value>) -> bool {

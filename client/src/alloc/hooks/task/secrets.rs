@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventCode};
 use orch_model::job::Secret;
 use orch_template::{Variable, VariablePath};
 
@@ -75,7 +75,7 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
             }
         };
         if told != waits_for {
-            setup.reporter.event(EventKind::TaskSetup(format!("Waiting for secrets: {waits_for}").into()));
+            setup.reporter.wait(Diagnosis::new(EventCode::AwaitsSecrets, "secrets").because(waits_for.to_string()));
             told = waits_for;
         }
     }

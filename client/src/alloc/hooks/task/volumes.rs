@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use orch_driver::{Propagation, TaskMount};
-use orch_model::allocation::EventKind;
+use orch_model::allocation::Diagnosis;
 use orch_model::job::VolumeMount;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
@@ -62,7 +62,7 @@ async fn resolve(setup: &TaskSetup, mount: &VolumeMount, prepared: &PreparedTask
 async fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<MountableVolume, PrepareError> {
     let volumes = &setup.context.storage.volumes;
     if let Some(work) = volumes.gate.work_on(source) {
-        setup.reporter.event(EventKind::TaskSetup(format!("Waiting for volume {source}: {work} is under way").into()));
+        setup.reporter.wait(Diagnosis::of_volume(source, format!("{work} is under way")));
         volumes.gate.opened(source).await;
     }
     if volumes.is_ambiguous(source) {

@@ -1,10 +1,11 @@
 //! Tasks that wait for other tasks of their group. A task that restarts alone does not wait again.
 
 use orch_model::Timestamp;
-use orch_model::allocation::{EventKind, TaskRunState};
+use orch_model::allocation::{Diagnosis, EventCode, TaskRunState};
 use orch_model::job::{Condition, Dependency};
 
 use super::{AllocMachine, GroupTask, TaskAction, TaskInput};
+use crate::alloc::note::Note;
 
 /// Whether the dependencies of a task let it start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +92,7 @@ impl AllocMachine {
             return fail(format!("The {} that it depends on has failed", dead.target()));
         }
         let TaskGate::Waiting(since) = member.gate else {
-            let event = EventKind::TaskSetup(format!("Waiting for {first}").into());
+            let event = Note::wait(Diagnosis::new(EventCode::AwaitsTask, first.to_string()));
             return Some((TaskGate::Waiting(now), TaskInput::Note(event)));
         };
         let (late, timeout) = unmet.iter().find_map(|dependency| {

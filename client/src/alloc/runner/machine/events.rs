@@ -2,9 +2,10 @@
 
 use orch_driver::{ExitStatus, TaskHandle};
 use orch_model::Nanos;
-use orch_model::allocation::{EventKind, ScheduleOverride, TaskHold};
+use orch_model::allocation::{Diagnosis, ScheduleOverride, TaskHold};
 
 use crate::alloc::hooks::PrepareError;
+use crate::alloc::note::Note;
 
 /// An input of the state machine: a request, or the result of an action.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,7 +25,7 @@ pub(crate) enum TaskInput {
     /// The driver started the task.
     Started(TaskHandle),
     /// The driver failed to start the task.
-    StartFailed { message: String, recoverable: bool },
+    StartFailed { message: String, recoverable: bool, diagnosis: Option<Box<Diagnosis>> },
     /// The driver recovered the task.
     Recovered,
     /// The driver failed to recover the task. `gone` means that it definitely no longer runs.
@@ -53,7 +54,7 @@ pub(crate) enum TaskInput {
     /// A signal is about to be sent to the task.
     Signaling { signal: String, reason: String },
     /// Add an event to the task's state.
-    Note(EventKind),
+    Note(Note),
     /// The allocation begins or ends its wait for downloads and for its predecessor.
     Staging(bool),
     /// Whether its templates still get services of other namespaces, as they did under an older agent.
@@ -86,7 +87,7 @@ pub(crate) enum KillReason {
     /// The machine shuts down. The end is neither stored nor reported, so the task starts again after the boot.
     Interrupted,
     /// The task cannot go on, for example because a template is broken. It counts as failed, with this event.
-    Failed(Box<EventKind>),
+    Failed(Box<Note>),
 }
 
 /// An action that the runner carries out for a task.

@@ -10,12 +10,13 @@
 //! A task starts and restarts only while the lifecycle of its allocation permits it.
 
 use orch_driver::{ExitStatus, TaskHandle};
-use orch_model::allocation::{EventKind, TaskEvent, TaskRunState, TaskState, Termination};
+use orch_model::allocation::{Diagnosis, EventCode, EventKind, TaskRunState, TaskState, Termination};
 use orch_model::job::RestartPolicy;
 use orch_model::{Nanos, Timestamp};
 
 use super::events::{KillReason, StopTiming, TaskAction, TaskInput};
 use super::restart::{RestartDecision, RestartTracker, RunOutcome};
+use crate::alloc::note::Note;
 use crate::state::StoredTask;
 
 mod hold;
@@ -205,8 +206,8 @@ impl TaskMachine {
                 }
             }
             TaskInput::Started(handle) if self.phase == TaskPhase::Starting => self.started(now, handle, &mut actions),
-            TaskInput::StartFailed { message, recoverable } if self.phase == TaskPhase::Starting => {
-                self.note(now, EventKind::DriverFailure(message.into()));
+            TaskInput::StartFailed { message, recoverable, diagnosis } if self.phase == TaskPhase::Starting => {
+                self.note(now, Note { kind: EventKind::DriverFailure(message.into()), diagnosis });
                 self.ended(now, RunOutcome::StartError { recoverable }, &mut actions);
             }
             TaskInput::Recovered => self.recovered(now, &mut actions),
@@ -479,7 +480,8 @@ impl TaskMachine {
 
     fn restart_unhealthy(&mut self, now: Timestamp, reason: &str, actions: &mut Vec<TaskAction>) {
         if self.phase == TaskPhase::Running {
-            self.note(now, EventKind::RestartSignaled(reason.into()));
+            let diagnosis = Diagnosis::new(EventCode::FailedCheck, reason);
+            self.note(now, Note::diagnosed(EventKind::RestartSignaled(reason.into()), diagnosis));
             self.after_exit = AfterExit::Unhealthy;
             self.stop(actions);
         }
@@ -591,7 +593,7 @@ impl TaskMachine {
         }
     }
 
-    fn note(&mut self, time: Timestamp, kind: EventKind) {
-        self.state.note(TaskEvent { time, kind });
+    fn note(&mut self, time: Timestamp, note: impl Into<Note>) {
+        self.state.note(note.into().at(time));
     }
 }

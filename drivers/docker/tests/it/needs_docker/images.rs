@@ -24,6 +24,7 @@ fn with_auth(mut config: Value, password: &str) -> Value {
 fn failure(started: Result<orch_driver::TaskHandle, Error>) -> (String, bool) {
     match started {
         Err(Error::StartFailed { message, recoverable }) => (message, recoverable),
+        Err(Error::PullFailed { message, .. }) => (message, true),
         other => panic!("the start should fail: {other:?}"),
     }
 }

@@ -10,7 +10,7 @@ use orch_driver::start_step;
 use orch_driver::task_api::SOCKET_NAME;
 use orch_failure::OutageLog;
 use orch_model::Nanos;
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventCode};
 use orch_model::ids::Secret;
 use orch_model::job::{Task, WorkloadIdentity};
 use orch_template::Sandbox;
@@ -248,8 +248,9 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
             }
             Err(_) if are_valid => return Ok(kept),
             Err(reason) => outage.failed(|| {
-                let message = format!("Waiting for an identity token: {reason}");
-                setup.reporter.event(EventKind::TaskSetup(message.into()));
+                setup
+                    .reporter
+                    .wait(Diagnosis::new(EventCode::AwaitsIdentity, "an identity token").because(reason.to_string()));
             }),
         }
         tokio::time::sleep(RETRY_DELAY).await;

@@ -120,7 +120,7 @@ impl Guesses {
                 "Only this allocation still gets services of other namespaces. To keep them, write: {}",
                 spelled[..spelled.len().min(MAX_NAMED)].join(", ")
             );
-            reporter.send(TaskReport::Event(EventKind::TaskSetup(text.into()))).await;
+            reporter.send(TaskReport::Event(EventKind::TaskSetup(text.into()).into())).await;
         }
         reporter.send(TaskReport::GuessesNamespaces(!spelled.is_empty())).await;
         self.state.lock().published = Some(record);

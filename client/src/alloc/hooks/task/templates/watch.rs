@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::values::TaskValues;
 use crate::alloc::hooks::{Changed, Effects, PrepareError, TaskReport, TaskReporter};
+use crate::alloc::note::Note;
 use crate::config::TemplateConfig;
 
 /// The job's `change_mode` of a template.
@@ -207,7 +208,10 @@ impl UpdateHandler {
 
     async fn handle(&mut self, update: Update) {
         match update {
-            Update::Missing(text) | Update::Postponed(text) => self.reporter.event(EventKind::Template(text.into())),
+            Update::Missing(text, awaited) => {
+                self.reporter.event(Note::diagnosed(EventKind::Template(text.into()), awaited))
+            }
+            Update::Postponed(text) => self.reporter.event(EventKind::Template(text.into())),
             Update::Ready(change) => self.set_ready(change),
             Update::Changed(change) => {
                 let templates = change.templates.clone();

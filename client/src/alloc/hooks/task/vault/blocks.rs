@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventCode};
 use orch_model::ids::Secret as Hidden;
 use orch_model::job::Secret;
 use orch_template::VaultRequest;
@@ -57,7 +57,7 @@ async fn response(setup: &TaskSetup, vault: &TaskVault, request: &VaultRequest) 
             Err(error) => error.to_string(),
         };
         if told != waits_for {
-            setup.reporter.event(EventKind::TaskSetup(format!("Waiting for secrets: {waits_for}").into()));
+            setup.reporter.wait(Diagnosis::new(EventCode::AwaitsSecrets, "secrets").because(waits_for.to_string()));
             told = waits_for;
         }
         tokio::time::sleep(retry_delay(failures)).await;

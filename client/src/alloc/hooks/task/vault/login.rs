@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use orch_failure::Backoff;
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventCode};
 use orch_model::ids::Secret;
 use orch_model::{Nanos, Timestamp};
 use orch_vault::{VaultError, VaultToken};
@@ -143,7 +143,7 @@ async fn log_in(setup: &TaskSetup) -> Result<HeldToken, PrepareError> {
             Err(LoginError::Waiting(reason)) => reason,
         };
         if told != waits_for {
-            setup.reporter.event(EventKind::TaskSetup(format!("Waiting for Vault: {waits_for}").into()));
+            setup.reporter.wait(Diagnosis::new(EventCode::AwaitsSecrets, "Vault").because(waits_for.to_string()));
             told = waits_for;
         }
         tokio::time::sleep(retry_delay(failures)).await;
