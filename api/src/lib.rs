@@ -76,6 +76,7 @@ pub mod client;
 
 mod allocation_view;
 mod node_view;
+mod reason_code;
 mod resources_view;
 
 pub use agent::{AgentHealth, AgentMember, AgentMembers, AgentSelf, PartHealth};

@@ -44,6 +44,8 @@ pub struct ClusterProblem {
     pub name: String,
     /// The health of the job; `down`, `disconnected`, `draining` or `full` for a node; `no_leader` for the cluster.
     pub state: String,
+    /// The kind of the problem, as notifiers name it, such as `JobUnhealthy`.
+    pub code: String,
     /// The cause in a few words, such as `Out of memory`.
     pub title: String,
     /// The path of the page of the web UI that shows more, below `/ui/`.

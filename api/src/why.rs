@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::allocation::AllocMetric;
 use crate::json::Time;
+pub use crate::reason_code::ReasonCode;
 
 /// Why a job is in its present state.
 #[derive(Debug, Clone, PartialEq, GoJson)]
@@ -99,6 +100,8 @@ impl fmt::Display for JobHealth {
 /// Why a task does not run, or a service is not ready, as its node has reported it.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct Cause {
+    /// What it is about.
+    pub code: ReasonCode,
     /// One line, such as `Task "web": OOM killed at 32 MiB, 3 times`.
     pub text: String,
     /// A command that shows more.
@@ -211,6 +214,8 @@ pub enum AllocReadiness {
 /// A reason, as a sentence without a full stop.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct Reason {
+    /// What it is about.
+    pub code: ReasonCode,
     /// The sentence.
     pub text: String,
     /// When this changes at the latest; `null` if no time is set.

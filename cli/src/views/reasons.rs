@@ -8,7 +8,7 @@ use crate::output::{Style, Table, Verbose, from_now, printable};
 
 /// A reason with the time until which it holds.
 pub(crate) fn sentence(reason: &Reason) -> String {
-    let Reason { text, until, command: _ } = reason;
+    let Reason { text, until, .. } = reason;
     let text = printable(text.clone());
     // A time in the past has no text: what it announced is about to happen.
     match from_now(until.0.0) {

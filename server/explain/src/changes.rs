@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api::timeline::JobChange;
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::deployment::{DeploymentReason, DeploymentStatus};
 use orch_model::diff::{DiffType, FieldDiff, ObjectDiff, diff};
 use orch_model::job::Task;
@@ -73,6 +73,7 @@ pub(crate) fn revert_notice(state: &State, job: &Job, audience: Audience, now: T
     let change =
         state.job_version(&failed.job).map(|failed| format!(" ({})", summary(job, failed))).unwrap_or_default();
     Some(Reason {
+        code: ReasonCode::FailedDeployment,
         text: format!("Version {version}{change} has failed: {}", failure(state, failed, audience, now)),
         until: job.submit_time.plus(REVERT_NOTICE).into(),
         command: command("deployment status", &job.namespace, &[&short_id(&failed.id)]),

@@ -7,6 +7,7 @@ use orch_api::why::{ExcludedNodes, NamedNode};
 use orch_model::evaluation::{Explanation, Unplaced};
 use orch_model::node::NodeStatus;
 use orch_model::{Job, Node};
+use orch_scheduler::missing_mesh;
 use orch_state::State;
 
 /// The nodes that a placement of `job` could not use, by reason.
@@ -41,18 +42,8 @@ pub(crate) fn excluded(
     excluded
 }
 
-/// Words for the constraints that a group in the mesh implies. Users have not written them, and cannot remove them.
-pub(crate) fn missing_mesh(constraint: &str) -> Option<&'static str> {
-    // A node without root fails this one first.
-    if constraint == "${attr.plugins.cni.version.bridge} semver >= 0.4.0" {
-        return Some("no bridge and no mesh (they need an agent as root, and a kernel with nftables)");
-    }
-    match constraint.strip_prefix("${attr.orch.features} set_contains ")? {
-        "mesh" => Some("no mesh (it needs an agent as root, a kernel with tproxy, and a recent orch)"),
-        "mesh_links" => Some("no mesh (it needs a recent orch)"),
-        _ => None,
-    }
-}
+/// Why a draining node takes no allocations.
+pub(crate) const DRAINING: &str = "being drained";
 
 /// The number of nodes in the job's pool that take no allocations, by reason.
 pub(crate) fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
@@ -82,7 +73,7 @@ pub(crate) fn unavailability(node: &Node) -> &'static str {
         NodeStatus::Down => "down",
         NodeStatus::Disconnected => "disconnected",
         NodeStatus::Initializing => "initializing",
-        NodeStatus::Ready if node.drain.is_some() => "being drained",
+        NodeStatus::Ready if node.drain.is_some() => DRAINING,
         NodeStatus::Ready => "ineligible",
     }
 }

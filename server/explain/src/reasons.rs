@@ -1,6 +1,6 @@
 //! The lines of an explanation, and their order.
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::Timestamp;
 
 /// How important a reason is. The lowest weight comes first.
@@ -25,11 +25,12 @@ pub(crate) enum Weight {
 pub(crate) struct Reasons(Vec<(Weight, Reason)>);
 
 impl Reasons {
-    pub(crate) fn add(&mut self, weight: Weight, text: String, until: Timestamp) {
-        self.push(weight, Reason { text, until: until.into(), command: String::new() });
+    pub(crate) fn add(&mut self, weight: Weight, code: ReasonCode, text: String, until: Timestamp) {
+        self.push(weight, Reason { code, text, until: until.into(), command: String::new() });
     }
 
     pub(crate) fn push(&mut self, weight: Weight, reason: Reason) {
+        debug_assert_ne!(reason.code, ReasonCode::Unknown, "{}", reason.text);
         self.0.push((weight, reason));
     }
 

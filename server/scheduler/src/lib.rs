@@ -47,6 +47,7 @@ mod unplaced;
 
 pub use drain::DrainStep;
 pub use drain_preview::{DrainEffect, MovedVolume, SimulatedDrain, simulate_drain};
+pub use feasible::missing_mesh;
 pub use launches::LaunchCalendar;
 pub use memo::Memo;
 pub use overlay::{Lease, Overlay};

@@ -1,7 +1,7 @@
 //! The problem of an allocation in one line, from the task events and check results that its node has reported.
 
-use orch_api::why::Cause;
-use orch_model::allocation::{EventKind, TaskEvent, TaskRunState, TaskState, Termination};
+use orch_api::why::{Cause, ReasonCode};
+use orch_model::allocation::{Diagnosis, EventCode, EventKind, TaskEvent, TaskRunState, TaskState, Termination};
 use orch_model::job::{LifecycleKind, Task};
 use orch_model::variable::check_path;
 use orch_model::{Allocation, Nanos, Timestamp};
@@ -25,6 +25,9 @@ pub(crate) struct Problem {
     pub(crate) cause: Cause,
     /// When the task starts again, by its node's clock.
     pub(crate) restart_at: Option<Timestamp>,
+    /// A text of the cause that cannot have a secret. The errors of templates, drivers, downloads and checks have none,
+    /// because they quote their input, in any encoding.
+    public_text: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,13 +57,14 @@ impl Problem {
 /// The most telling problem of an allocation.
 pub(crate) fn problem_of(alloc: &Allocation, audience: Audience, now: Timestamp) -> Option<Problem> {
     let mut problem = reported_problem(alloc, now)?;
-    // The errors of templates, drivers, downloads and checks quote their input, in any encoding.
-    let is_quoted = matches!(problem.kind, ProblemKind::Task | ProblemKind::Check) && !problem.cause.has_exited;
-    if audience == Audience::Outside && is_quoted && reads_secrets(alloc) {
+    if audience == Audience::Outside && reads_secrets(alloc) {
         let Cause { task, title, .. } = &problem.cause;
         let subject =
             if task.is_empty() { format!("Group {:?}", alloc.group_name()) } else { format!("Task {task:?}") };
-        problem.cause.text = format!("{subject}: {title} (the details may have a secret, so only orch shows them)");
+        problem.cause.text = match problem.public_text.take() {
+            Some(text) => text,
+            None => format!("{subject}: {title} (the details may have a secret, so only orch shows them)"),
+        };
     }
     Some(problem)
 }
@@ -88,19 +92,25 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     if !is_waiting && !state.failed && !was_stopped_unhealthy {
         return None;
     }
-    let event = decisive_event(&state.events)?;
-    let (kind, text) = match (event, awaited(event, alloc)) {
-        (_, Some(awaited)) => {
-            let is_window = awaited.starts_with("the node's download window");
-            (if is_window { ProblemKind::DownloadWindow } else { ProblemKind::Data }, format!("waits for {awaited}"))
+    let decisive = decisive_event(&state.events)?;
+    let (event, diagnosis) = (&decisive.kind, decisive.diagnosis.as_deref());
+    let wait = diagnosis.filter(|diagnosis| diagnosis.code.is_wait());
+    let kind = match wait {
+        Some(wait) if wait.code == EventCode::AwaitsDownloadWindow => ProblemKind::DownloadWindow,
+        Some(_) => ProblemKind::Data,
+        None => ProblemKind::Task,
+    };
+    let (text, public_text) = match (event, diagnosis) {
+        _ if let Some(wait) = wait => (
+            format!("waits for {}", one_line(&wait.to_string())),
+            public_subject(task, wait).map(|it| format!("waits for {it}")),
+        ),
+        (EventKind::Terminated(end), _) => {
+            let text = ending(end, alloc, task) + &repetitions(event, state);
+            (text.clone(), Some(text))
         }
-        (EventKind::Terminated(end), None) => {
-            (ProblemKind::Task, ending(end, alloc, task) + &repetitions(event, state))
-        }
-        (other, None) => {
-            let message = other.message();
-            (ProblemKind::Task, one_line(&missing_image(&message).unwrap_or(message)))
-        }
+        (_, Some(diagnosis)) if diagnosis.code == EventCode::ImageNotFound => (one_line(&diagnosis.subject), None),
+        (other, _) => (one_line(&other.message()), None),
     };
     let has_exited = matches!(event, EventKind::Terminated(_));
     let id = short_id(&alloc.id);
@@ -113,10 +123,12 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     } else {
         command("alloc status", namespace, &[&id])
     };
-    let first_variable = text.strip_prefix("waits for variable ").and_then(|paths| paths.split(',').next());
+    let variable = wait.filter(|wait| wait.code == EventCode::AwaitsVariable && check_path(&wait.name).is_ok());
+    let (code, title) = classify(decisive);
     let cause = Cause {
-        title: title(event, kind, &text).to_owned(),
-        missing_variable: first_variable.filter(|path| check_path(path).is_ok()).unwrap_or_default().to_owned(),
+        code,
+        title: title.to_owned(),
+        missing_variable: variable.map(|wait| wait.name.to_string()).unwrap_or_default(),
         memory_limit_mb: if has_exceeded_memory { task.memory_limit(alloc.oversubscribed) } else { 0 },
         text: format!("Task {:?}: {text}", task.name),
         command,
@@ -128,42 +140,58 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
         EventKind::Restarting { delay, .. } => Some(last.time.plus(delay)),
         _ => None,
     });
-    Some(Problem { kind, cause, restart_at })
+    let public_text = public_text.map(|text| format!("Task {:?}: {text}", task.name));
+    Some(Problem { kind, cause, restart_at, public_text })
 }
 
-/// The problem of a task in a few words. `text` is its sentence.
-fn title(event: &EventKind, kind: ProblemKind, text: &str) -> &'static str {
-    match (kind, event) {
-        (ProblemKind::DownloadWindow, _) => "Waiting for the download window",
-        (ProblemKind::Data, _) if text.starts_with("waits for variable ") => "Variable missing",
-        (ProblemKind::Data, _) if text.starts_with("waits for service ") => "Waiting for a service",
-        (ProblemKind::Data, _) => "Waiting to start",
-        (_, EventKind::Terminated(end)) if end.is_node_oom => "Node out of memory",
-        (_, EventKind::Terminated(end)) if end.oom_killed => "Out of memory",
-        (_, EventKind::Terminated(end)) if end.success() => "Task has exited",
-        (_, EventKind::Terminated(_)) => "Task has failed",
-        (_, EventKind::RestartSignaled(_)) => FAILED_CHECK,
-        (_, EventKind::DriverFailure(_)) if text.starts_with("image ") => "Image not found",
-        (_, EventKind::DriverFailure(_)) if text.contains("Failed to pull ") => "Image cannot be pulled",
-        (_, EventKind::FailedArtifactDownload(_)) => "Download has failed",
-        (_, EventKind::Template(_)) => "Template has failed",
-        (_, EventKind::DiskExceeded(_)) => "Disk limit exceeded",
-        (_, _) => "Task cannot start",
+/// The part of a wait that the job itself has written. A template can build a name from the value of a secret.
+fn public_subject(task: &Task, wait: &Diagnosis) -> Option<String> {
+    let noun = match wait.code {
+        EventCode::AwaitsVariable => "variable",
+        EventCode::AwaitsService => "service",
+        EventCode::AwaitsTemplateData => return None,
+        _ => return Some(one_line(&wait.subject)),
+    };
+    let quoted = format!("{:?}", wait.name);
+    let is_written = task.templates.iter().any(|template| template.embedded_tmpl.contains(&quoted));
+    is_written.then(|| format!("{noun} {}", one_line(&wait.name)))
+}
+
+/// The code of the problem of a task, and the problem in a few words.
+fn classify(event: &TaskEvent) -> (ReasonCode, &'static str) {
+    match (event.code(), &event.kind) {
+        (Some(EventCode::AwaitsDownloadWindow), _) => {
+            (ReasonCode::AwaitsDownloadWindow, "Waiting for the download window")
+        }
+        (Some(EventCode::AwaitsVariable), _) => (ReasonCode::AwaitsVariable, "Variable missing"),
+        (Some(EventCode::AwaitsService), _) => (ReasonCode::AwaitsService, "Waiting for a service"),
+        (Some(code), _) if code.is_wait() => (ReasonCode::AwaitsData, "Waiting to start"),
+        (Some(EventCode::ImageNotFound), _) => (ReasonCode::ImageNotFound, "Image not found"),
+        (Some(EventCode::FailedPull), _) => (ReasonCode::FailedPull, "Image cannot be pulled"),
+        (Some(EventCode::FailedCheck), _) => (ReasonCode::FailedCheck, FAILED_CHECK),
+        (_, EventKind::Terminated(end)) if end.is_node_oom => (ReasonCode::OutOfMemory, "Node out of memory"),
+        (_, EventKind::Terminated(end)) if end.oom_killed => (ReasonCode::OutOfMemory, "Out of memory"),
+        (_, EventKind::Terminated(end)) if end.success() => (ReasonCode::Exited, "Task has exited"),
+        (_, EventKind::Terminated(_)) => (ReasonCode::Exited, "Task has failed"),
+        (_, EventKind::FailedArtifactDownload(_)) => (ReasonCode::FailedDownload, "Download has failed"),
+        (_, EventKind::Template(_)) => (ReasonCode::FailedTemplate, "Template has failed"),
+        (_, EventKind::DiskExceeded(_)) => (ReasonCode::DiskExceeded, "Disk limit exceeded"),
+        (_, _) => (ReasonCode::FailedStart, "Task cannot start"),
     }
 }
 
 /// The newest event that is neither progress nor the consequence of another.
-fn decisive_event(events: &[TaskEvent]) -> Option<&EventKind> {
+fn decisive_event(events: &[TaskEvent]) -> Option<&TaskEvent> {
     let mut has_gone_on = false;
     for (position, event) in events.iter().enumerate().rev() {
         match &event.kind {
             EventKind::Started => return None,
             EventKind::Terminated(_) if was_stopped(&events[..position]) => {}
-            EventKind::Terminated(end) => return (!end.success() || is_unwanted_end(events)).then_some(&event.kind),
-            EventKind::RestartSignaled(reason) => return reason.starts_with("healthcheck").then_some(&event.kind),
-            EventKind::Template(text) | EventKind::TaskSetup(text) if is_wait(text) => {
+            EventKind::Terminated(end) => return (!end.success() || is_unwanted_end(events)).then_some(event),
+            EventKind::RestartSignaled(_) => return (event.code() == Some(EventCode::FailedCheck)).then_some(event),
+            EventKind::Template(_) | EventKind::TaskSetup(_) if event.code().is_some_and(EventCode::is_wait) => {
                 if !has_gone_on {
-                    return Some(&event.kind);
+                    return Some(event);
                 }
             }
             EventKind::Template(_)
@@ -172,7 +200,7 @@ fn decisive_event(events: &[TaskEvent]) -> Option<&EventKind> {
             | EventKind::SetupFailure(_)
             | EventKind::FailedValidation(_)
             | EventKind::FailedRestoring(_)
-            | EventKind::DiskExceeded(_) => return Some(&event.kind),
+            | EventKind::DiskExceeded(_) => return Some(event),
             EventKind::Driver(_) | EventKind::DownloadingArtifacts => has_gone_on = true,
             EventKind::SiblingFailed { .. } | EventKind::LeaderDead | EventKind::MainDead => return None,
             EventKind::Received
@@ -208,38 +236,6 @@ fn is_unwanted_end(events: &[TaskEvent]) -> bool {
     since.any(|event| matches!(event.kind, EventKind::Restarting { .. } | EventKind::NotRestarting(_)))
 }
 
-fn is_wait(text: &str) -> bool {
-    text.starts_with("Missing: ") || text.starts_with("Waiting for ")
-}
-
-/// The data that an event says a task waits for.
-fn awaited(event: &EventKind, alloc: &Allocation) -> Option<String> {
-    let (EventKind::Template(text) | EventKind::TaskSetup(text)) = event else { return None };
-    let Some(missing) = text.strip_prefix("Missing: ") else { return text.strip_prefix("Waiting for ").map(one_line) };
-    let own_namespace = format!("@{}", alloc.job.namespace);
-    let in_words = |dependency: &str| {
-        let argument = |function: &str| dependency.strip_prefix(function)?.strip_suffix(')');
-        match (argument("nomad.var.block("), argument("nomad.service(")) {
-            (Some(path), _) => format!("variable {}", path.strip_suffix(&own_namespace).unwrap_or(path)),
-            (_, Some(name)) => format!("service {name}"),
-            (None, None) => argument("kv.block(").map_or_else(|| dependency.to_owned(), |key| format!("key {key}")),
-        }
-    };
-    Some(one_line(&missing.split(", ").map(in_words).collect::<Vec<_>>().join(", ")))
-}
-
-/// Shortens the Docker driver's error for a pull, if the registry lacks the image.
-fn missing_image(message: &str) -> Option<String> {
-    let (image, answer) = message.split_once("Failed to pull ")?.1.split_once(": ")?;
-    let (answer, advice) = answer.split_at(answer.find("; the node has it").unwrap_or(answer.len()));
-    // Registries do not tell a missing repository from a private one.
-    if answer.contains("repository does not exist") {
-        return Some(format!("image {image} not found, or it needs credentials{advice}"));
-    }
-    (answer.contains("manifest unknown") || answer.ends_with(": not found"))
-        .then(|| format!("image {image} not found{advice}"))
-}
-
 /// The running prestart task whose end the main tasks wait for.
 pub(crate) fn running_prestart(alloc: &Allocation) -> Option<(&Task, &TaskState)> {
     let mut tasks = alloc.task_group().filter(|_| !alloc.is_terminal())?.tasks.iter().zip(&*alloc.tasks);
@@ -256,10 +252,11 @@ fn slow_prestart(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
         command: command("alloc logs", &alloc.job.namespace, &[&format!("-task={}", task.name), &short_id(&alloc.id)]),
         allocation: alloc.id.to_string(),
         task: task.name.clone(),
+        code: ReasonCode::AwaitsData,
         title: "Waiting for a prestart task".to_owned(),
         ..Cause::default()
     };
-    Some(Problem { kind: ProblemKind::Data, cause, restart_at: None })
+    Some(Problem { kind: ProblemKind::Data, public_text: Some(cause.text.clone()), cause, restart_at: None })
 }
 
 fn ending(end: &Termination, alloc: &Allocation, task: &Task) -> String {
@@ -309,10 +306,11 @@ fn unready(alloc: &Allocation, task: Option<&Task>, text: String, verb: &str) ->
         command: command(verb, &alloc.job.namespace, &[&short_id(&alloc.id)]),
         allocation: alloc.id.to_string(),
         task: task.map(|task| task.name.clone()).unwrap_or_default(),
+        code: ReasonCode::FailedCheck,
         title: FAILED_CHECK.to_owned(),
         ..Cause::default()
     };
-    Problem { kind: ProblemKind::Check, cause, restart_at: None }
+    Problem { kind: ProblemKind::Check, cause, restart_at: None, public_text: None }
 }
 
 fn one_line(text: &str) -> String {
@@ -340,12 +338,27 @@ mod tests {
         EventKind::Restarting { reason: "".into(), delay: Nanos::from_secs(15) }
     }
 
+    fn missing() -> EventKind {
+        Template("any words".into())
+    }
+
+    fn unhealthy() -> EventKind {
+        RestartSignaled("the check fails".into())
+    }
+
     fn text_of(state: TaskRunState, events: Vec<EventKind>) -> String {
         let mut job = testing::job("web", 1);
         job.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = 32;
         let restarts = u32::try_from(events.iter().filter(|event| **event == again()).count()).unwrap();
         let mut task = TaskState { state, failed: state == Dead, restarts, ..TaskState::default() };
-        events.into_iter().for_each(|kind| task.note(TaskEvent { time: Timestamp(1), kind }));
+        for kind in events {
+            let diagnosis = if kind == missing() {
+                Some(Diagnosis::new(EventCode::AwaitsVariable, "variable nomad/jobs/web, service db"))
+            } else {
+                (kind == unhealthy()).then(|| Diagnosis::new(EventCode::FailedCheck, ""))
+            };
+            task.note(TaskEvent { time: Timestamp(1), kind, diagnosis: diagnosis.map(Box::new) });
+        }
         let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
         let text =
             problem_of(&alloc, Audience::Reader, Timestamp(1)).map(|problem| problem.cause.text).unwrap_or_default();
@@ -353,24 +366,25 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_image_is_named_without_the_words_of_the_engine() {
-        for (answer, expected) in [
-            ("manifest for bb:2 not found: manifest unknown: manifest unknown", "image bb:2 not found"),
-            (
-                "failed to resolve reference \"docker.io/library/bb:2\": docker.io/library/bb:2: not found",
-                "image bb:2 not found",
-            ),
-            (
-                "pull access denied for bb, repository does not exist or may require 'docker login'",
-                "image bb:2 not found, or it needs credentials",
-            ),
-            ("bb: not found; the node has it, but", "image bb:2 not found; the node has it, but"),
-            ("connection refused", "Failed to pull bb:2: connection refused"),
-        ] {
-            assert_eq!(
-                text_of(Pending, vec![DriverFailure(format!("Failed to pull bb:2: {answer}").into())]),
-                expected
-            );
+    fn a_message_names_an_awaited_variable_only_if_the_job_has_written_its_path() {
+        for (path, expected) in
+            [("db/main", "waits for variable db/main"), ("db/hunter", "Variable missing (the details")]
+        {
+            let mut job = testing::job("web", 1);
+            let embedded_tmpl =
+                r#"{{ with nomadVar "db/main" }}{{ nomadVar (print "db/" .password) }}{{ end }}"#.into();
+            job.task_groups[0].tasks[0]
+                .templates
+                .push(orch_model::job::Template { embedded_tmpl, ..Default::default() });
+            let awaited = Diagnosis::new(EventCode::AwaitsVariable, format!("variable {path}, variable hunter"));
+            let diagnosis = Some(Box::new(Diagnosis { name: path.into(), ..awaited }));
+            let task = TaskState {
+                events: vec![TaskEvent { time: Timestamp(1), kind: missing(), diagnosis }],
+                ..TaskState::default()
+            };
+            let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
+            let text = problem_of(&alloc, Audience::Outside, Timestamp(1)).unwrap().cause.text;
+            assert!(text.contains(expected) && !text.contains("hunter"), "{text}");
         }
     }
 
@@ -380,7 +394,7 @@ mod tests {
             let mut job = testing::job("web", 1);
             job.task_groups[0].tasks[0].templates.extend(has_template.then(Default::default));
             let mut task = TaskState::default();
-            task.note(TaskEvent { time: Timestamp(1), kind: DriverFailure("hunter: not found".into()) });
+            task.note(TaskEvent::new(Timestamp(1), DriverFailure("hunter: not found".into())));
             let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
             problem_of(&alloc, audience, Timestamp(1)).unwrap().cause.text
         };
@@ -408,7 +422,6 @@ mod tests {
     fn the_cause_is_the_newest_event_that_is_no_consequence() {
         let oom = || EventKind::Terminated(Box::new(Termination { oom_killed: true, ..Termination::default() }));
         let killing = || Killing { timeout: Nanos::from_secs(5) };
-        let missing = || Template("Missing: nomad.var.block(nomad/jobs/web@default), nomad.service(db)".into());
         let pull = || Driver("Downloading image".into());
         let gave_up = || NotRestarting("".into());
         for (state, events, expected) in [
@@ -420,7 +433,7 @@ mod tests {
             (Pending, vec![Started, exit(0), again()], "exited with code 0"),
             (Running, vec![Started, exit(1), again(), Started], ""),
             (Pending, vec![Started, RestartSignaled("User requested".into()), exit(143), again()], ""),
-            (Pending, vec![Started, RestartSignaled("healthcheck: no".into()), exit(143), again()], "healthcheck: no"),
+            (Pending, vec![Started, unhealthy(), exit(143), again()], "the check fails"),
             (Dead, vec![Started, Template("bad".into()), killing(), exit(143), Killed("".into())], "bad"),
             (
                 Dead,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_api::AllocMetric;
-use orch_api::why::{AllocReadiness, AllocReasons, Reason};
+use orch_api::why::{AllocReadiness, AllocReasons, Reason, ReasonCode};
 use orch_model::allocation::{ClientStatus, ServiceInstance, ServiceStatus};
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::node::NodeStatus;
@@ -27,7 +27,7 @@ pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> Alloc
         let text = problem.cause.text.clone();
         let command = problem.cause.command.clone();
         let until = problem.restart_at.unwrap_or(Timestamp::NONE).into();
-        reasons.push(Weight::Problem, Reason { text, until, command });
+        reasons.push(Weight::Problem, Reason { code: problem.cause.code, text, until, command });
     }
     add_end(state, alloc, &mut reasons);
     add_replacement(state, alloc, now, &mut reasons);
@@ -40,7 +40,7 @@ pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> Alloc
         let ruled_out = placed.nodes_filtered + placed.nodes_exhausted;
         let suitable = placed.nodes_evaluated.saturating_sub(ruled_out);
         let text = format!("Its node was chosen from {}", count(suitable.max(1) as usize, "suitable node"));
-        reasons.add(Weight::Normal, text, Timestamp::NONE);
+        reasons.add(Weight::Normal, ReasonCode::Placed, text, Timestamp::NONE);
     }
     let reasons: Vec<Reason> = reasons.sorted().into_iter().map(|(_, reason)| reason).collect();
     AllocReasons {
@@ -75,18 +75,30 @@ fn readiness(alloc: &Allocation) -> AllocReadiness {
 fn add_end(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
     let has_ended = alloc.is_client_terminal();
     if let Some(text) = runs_on(state, alloc) {
-        reasons.add(Weight::Waiting, format!("It is outdated, and runs on {text}"), Timestamp::NONE);
+        reasons.add(
+            Weight::Waiting,
+            ReasonCode::Outdated,
+            format!("It is outdated, and runs on {text}"),
+            Timestamp::NONE,
+        );
     } else if let Some(reason) = alloc.stop_reason.filter(|_| alloc.desired.is_stop()) {
         let by = alloc.preempted_by().map(|by| format!(": {}", job_name(state, Some(by)))).unwrap_or_default();
         let text =
             format!("{}: {}{by}", if has_ended { "It was stopped" } else { "It is stopping" }, reason.description());
-        reasons.add(if has_ended { Weight::Stuck } else { Weight::Waiting }, text, Timestamp::NONE);
+        reasons.add(
+            if has_ended { Weight::Stuck } else { Weight::Waiting },
+            ReasonCode::Stopped,
+            text,
+            Timestamp::NONE,
+        );
     }
     match alloc.client_status {
-        ClientStatus::Failed => reasons.add(Weight::Stuck, "It failed".to_owned(), Timestamp::NONE),
-        ClientStatus::Lost => reasons.add(Weight::Stuck, "Its node was lost".to_owned(), Timestamp::NONE),
+        ClientStatus::Failed => reasons.add(Weight::Stuck, ReasonCode::Failed, "It failed".to_owned(), Timestamp::NONE),
+        ClientStatus::Lost => {
+            reasons.add(Weight::Stuck, ReasonCode::NodeAway, "Its node was lost".to_owned(), Timestamp::NONE)
+        }
         ClientStatus::Complete if !alloc.desired.is_stop() => {
-            reasons.add(Weight::Normal, alloc.client_description().to_owned(), Timestamp::NONE);
+            reasons.add(Weight::Normal, ReasonCode::Complete, alloc.client_description().to_owned(), Timestamp::NONE);
         }
         ClientStatus::Complete | ClientStatus::Pending | ClientStatus::Running | ClientStatus::Unknown => {}
     }
@@ -104,7 +116,7 @@ pub(crate) fn runs_on(state: &State, alloc: &Allocation) -> Option<String> {
 
 fn add_replacement(state: &State, alloc: &Allocation, now: Timestamp, reasons: &mut Reasons) {
     if let Some(next) = alloc.next {
-        reasons.add(Weight::Normal, format!("Allocation {next} replaced it"), Timestamp::NONE);
+        reasons.add(Weight::Normal, ReasonCode::Replaced, format!("Allocation {next} replaced it"), Timestamp::NONE);
         return;
     }
     let followup = alloc.followup_eval.and_then(|id| state.eval(&id));
@@ -112,7 +124,12 @@ fn add_replacement(state: &State, alloc: &Allocation, now: Timestamp, reasons: &
     let is_void = |trigger| trigger == Trigger::MaxDisconnectTimeout && alloc.client_status != ClientStatus::Unknown;
     let followup = followup.filter(|eval| !is_void(eval.trigger));
     if let Some(eval) = followup.filter(|eval| eval.status == EvalStatus::Pending && eval.wait_until > now) {
-        reasons.add(Weight::Waiting, "It waits for a replacement".to_owned(), eval.wait_until);
+        reasons.add(
+            Weight::Waiting,
+            ReasonCode::AwaitsReplacement,
+            "It waits for a replacement".to_owned(),
+            eval.wait_until,
+        );
     }
 }
 
@@ -124,11 +141,11 @@ fn add_start(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
     let node = state.node(&alloc.node_id);
     if let Some(node) = node.filter(|node| node.status != NodeStatus::Ready) {
         let text = format!("Its node {:?} is {}", node.described.name, node.status);
-        reasons.add(Weight::Waiting, text, Timestamp::NONE);
+        reasons.add(Weight::Waiting, ReasonCode::NodeAway, text, Timestamp::NONE);
     }
     if let Some(drain) = node.and_then(|node| node.drain) {
         let until = drain.force_at.unwrap_or(Timestamp::NONE);
-        reasons.add(Weight::Waiting, "Its node is being drained".to_owned(), until);
+        reasons.add(Weight::Waiting, ReasonCode::Draining, "Its node is being drained".to_owned(), until);
     }
     match alloc.client_status {
         ClientStatus::Pending => {
@@ -138,11 +155,14 @@ fn add_start(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
                 None if alloc.is_paused() => alloc.client_description().to_owned(),
                 None => "Its tasks are starting".to_owned(),
             };
-            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+            reasons.add(Weight::Waiting, ReasonCode::Starting, text, Timestamp::NONE);
         }
-        ClientStatus::Running => {
-            reasons.add(Weight::Normal, "It runs".to_owned(), alloc.run_deadline().unwrap_or(Timestamp::NONE))
-        }
+        ClientStatus::Running => reasons.add(
+            Weight::Normal,
+            ReasonCode::Running,
+            "It runs".to_owned(),
+            alloc.run_deadline().unwrap_or(Timestamp::NONE),
+        ),
         ClientStatus::Unknown | ClientStatus::Complete | ClientStatus::Failed | ClientStatus::Lost => {}
     }
 }
@@ -151,7 +171,7 @@ fn add_start(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
 fn add_victims(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
     for victim in alloc.victims() {
         let text = format!("Allocation {victim} of {} was evicted for it", job_name(state, Some(*victim)));
-        reasons.add(Weight::Normal, text, Timestamp::NONE);
+        reasons.add(Weight::Normal, ReasonCode::Evicted, text, Timestamp::NONE);
     }
 }
 
@@ -162,13 +182,23 @@ fn add_health(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
     }
     if alloc.canary && alloc.is_healthy() {
         let text = format!("It is a canary and waits for the promotion of deployment {}", deployment.id);
-        return reasons.add(Weight::Waiting, text, Timestamp::NONE);
+        return reasons.add(Weight::Waiting, ReasonCode::AwaitsPromotion, text, Timestamp::NONE);
     }
     match alloc.health {
-        Some(health) if health.healthy => reasons.add(Weight::Normal, "It is healthy".to_owned(), Timestamp::NONE),
-        Some(_) => reasons.add(Weight::Stuck, "It is unhealthy, so its deployment fails".to_owned(), Timestamp::NONE),
-        None => {
-            reasons.add(Weight::Waiting, "Its deployment waits for it to become healthy".to_owned(), Timestamp::NONE)
+        Some(health) if health.healthy => {
+            reasons.add(Weight::Normal, ReasonCode::Deploying, "It is healthy".to_owned(), Timestamp::NONE)
         }
+        Some(_) => reasons.add(
+            Weight::Stuck,
+            ReasonCode::FailingDeployment,
+            "It is unhealthy, so its deployment fails".to_owned(),
+            Timestamp::NONE,
+        ),
+        None => reasons.add(
+            Weight::Waiting,
+            ReasonCode::Deploying,
+            "Its deployment waits for it to become healthy".to_owned(),
+            Timestamp::NONE,
+        ),
     }
 }

@@ -1,6 +1,6 @@
 //! What a group with `depends_on` waits for, or why it was skipped.
 
-use orch_api::why::{DependencyState, JobHealth, Reason};
+use orch_api::why::{DependencyState, JobHealth, Reason, ReasonCode};
 use orch_model::job::{Dependency, TaskGroup};
 use orch_model::progress::Gate;
 use orch_scheduler::dependencies::{Fulfilment, GroupStatus, Targets, deadline, listed_per_group};
@@ -46,16 +46,22 @@ impl Standing {
                 standing.reasons.push(waiting(state, row, dependency));
             }
         }
-        let plain = |text: String| Reason { text, ..Reason::default() };
+        let plain = |code, text: String| Reason { code, text, ..Reason::default() };
         match gate {
             _ if row.progress.is_complete(job, &group.name) => {
-                standing.reasons.push((Weight::Done, plain("It has completed, and runs again when it changes".into())));
+                standing.reasons.push((
+                    Weight::Done,
+                    plain(ReasonCode::Complete, "It has completed, and runs again when it changes".into()),
+                ));
                 standing.health = Some(JobHealth::Complete);
             }
             Gate::Open => {}
             Gate::Waiting => {
                 if left_out > 0 {
-                    standing.reasons.push((Weight::Dependency, plain(format!("Waiting for {left_out} more"))));
+                    standing.reasons.push((
+                        Weight::Dependency,
+                        plain(ReasonCode::AwaitsDependency, format!("Waiting for {left_out} more")),
+                    ));
                 }
                 let is_stuck = standing.reasons.iter().any(|(weight, _)| *weight == Weight::Stuck);
                 standing.health = Some(if is_stuck { JobHealth::Waiting } else { JobHealth::Starting });
@@ -63,11 +69,14 @@ impl Standing {
             Gate::Skipped(skip) if skip.is_failure => {
                 let command = command("job retry", &job.namespace, &[job.id.as_str()]);
                 let text = format!("Version {} was skipped, because {}", job.version, skip.reason);
-                standing.reasons.push((Weight::Stuck, Reason { command, ..plain(text) }));
+                standing.reasons.push((Weight::Stuck, Reason { command, ..plain(ReasonCode::FailedDependency, text) }));
                 standing.health = Some(JobHealth::Failing);
             }
             Gate::Skipped(skip) => {
-                standing.reasons.push((Weight::Done, plain(format!("It is not needed, because {}", skip.reason))));
+                standing.reasons.push((
+                    Weight::Done,
+                    plain(ReasonCode::Complete, format!("It is not needed, because {}", skip.reason)),
+                ));
                 standing.health = Some(JobHealth::Complete);
             }
         }
@@ -87,6 +96,7 @@ fn waiting(state: &State, row: &JobRow, dependency: &Dependency) -> (Weight, Rea
     };
     let other = target.filter(|_| !dependency.job.is_empty());
     let reason = Reason {
+        code: ReasonCode::AwaitsDependency,
         text: format!("Waiting for {dependency}{obstacle}"),
         until: deadline(row, dependency).unwrap_or_default().into(),
         command: other.map(|job| command("job why", &job.namespace, &[job.id.as_str()])).unwrap_or_default(),

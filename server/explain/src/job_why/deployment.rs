@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::{AnalysisProgress, DeploymentStatus, GroupRollout, Rollback};
 use orch_model::job::HealthCheck;
@@ -29,16 +29,23 @@ impl Group<'_> {
             DeploymentStatus::Failed if self.has_recovered => {
                 let text = format!("Deployment {id}: {}; its allocations are ready now", deployment.description());
                 let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
-                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+                reasons.push(
+                    Weight::Stuck,
+                    Reason { code: ReasonCode::FailedDeployment, text, command, ..Reason::default() },
+                );
             }
             DeploymentStatus::Failed => {
                 let text = format!("Deployment {id}: {}", deployment.description());
                 let command = command("deployment status", &self.job.namespace, &[&short_id(&id)]);
-                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+                reasons.push(
+                    Weight::Stuck,
+                    Reason { code: ReasonCode::FailedDeployment, text, command, ..Reason::default() },
+                );
             }
             DeploymentStatus::Running if !rollout.has_enough_healthy() => {
                 reasons.add(
                     Weight::Waiting,
+                    ReasonCode::Deploying,
                     healthy_so_far(rollout, deployment.job.version),
                     rollout.require_progress_by,
                 );
@@ -56,7 +63,7 @@ impl Group<'_> {
                 let has_deadline = !analysis.since.is_none() && rollout.progress_deadline > Nanos::ZERO;
                 let deadline = has_deadline.then(|| analysis.since.plus(rollout.progress_deadline.max(interval)));
                 let text = format!("{text}, for {interval} and until they have had {needed} requests");
-                reasons.add(Weight::Waiting, text, deadline.unwrap_or_default());
+                reasons.add(Weight::Waiting, ReasonCode::Deploying, text, deadline.unwrap_or_default());
             }
             DeploymentStatus::Running if rollout.needs_promotion() && !rollout.auto_promote => {
                 reasons.push(Weight::Stuck, promotion_reason(deployment));
@@ -76,7 +83,7 @@ impl Group<'_> {
             return;
         }
         let text = format!("New allocations run version {}, the last that was deployed successfully", serving.version);
-        reasons.add(Weight::Normal, text, Timestamp::NONE);
+        reasons.add(Weight::Normal, ReasonCode::Outdated, text, Timestamp::NONE);
         let mut by_version: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         for (instance, version) in serving.instances_ahead() {
             by_version.entry(version).or_default().push(self.name_of(instance));
@@ -92,7 +99,7 @@ impl Group<'_> {
             );
             let target = serving.version.to_string();
             let command = command("job revert", &self.job.namespace, &[self.job.id.as_str(), &target]);
-            reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+            reasons.push(Weight::Stuck, Reason { code: ReasonCode::Outdated, text, command, ..Reason::default() });
         }
     }
 
@@ -120,6 +127,7 @@ impl Group<'_> {
             Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => "nothing is reverted".to_owned(),
         };
         Some(Reason {
+            code: ReasonCode::FailingDeployment,
             text: format!("Without progress, the deployment fails at its deadline, and {then}"),
             until: rollout.require_progress_by.into(),
             command: command("deployment fail", &self.job.namespace, &[&short_id(&deployment.id)]),
@@ -138,6 +146,7 @@ impl Group<'_> {
 pub(super) fn late_reason(alloc: &Allocation) -> Reason {
     let id = short_id(&alloc.id);
     Reason {
+        code: ReasonCode::Late,
         text: format!(
             "Allocation {id} was not healthy in time, and its deployment cannot succeed until it is replaced"
         ),
@@ -153,6 +162,7 @@ fn analysed(rollout: &GroupRollout) -> Option<&AnalysisProgress> {
 /// The reason of a deployment whose canaries wait for a user.
 pub(crate) fn promotion_reason(deployment: &Deployment) -> Reason {
     Reason {
+        code: ReasonCode::AwaitsPromotion,
         text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),
         command: command("deployment promote", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
         ..Reason::default()
@@ -161,6 +171,7 @@ pub(crate) fn promotion_reason(deployment: &Deployment) -> Reason {
 
 pub(crate) fn pause_reason(deployment: &Deployment) -> Reason {
     Reason {
+        code: ReasonCode::PausedDeployment,
         text: format!("Deployment {} is paused until it is resumed", deployment.id),
         command: command("deployment resume", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
         ..Reason::default()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_api::why::{ExcludedNodes, Reason};
+use orch_api::why::{ExcludedNodes, Reason, ReasonCode};
 use orch_model::job::JobType;
 use orch_model::node::Drain;
 use orch_model::{Allocation, NodeId, Timestamp};
@@ -12,6 +12,7 @@ use orch_state::State;
 use super::group::Group;
 use crate::alloc_why::cause::problem_of;
 use crate::command::short_id;
+use crate::excluded_nodes::DRAINING;
 use crate::reasons::Weight;
 use crate::volumes::moves::move_of;
 use crate::wording::{count, verb};
@@ -40,7 +41,8 @@ impl Group<'_> {
         let leaving: Vec<&Allocation> =
             self.allocs.iter().map(|alloc| &***alloc).filter(|alloc| drain_of(alloc).is_some()).collect();
         let until = leaving.iter().filter_map(|alloc| drain_of(alloc)?.force_at).max().unwrap_or(Timestamp::NONE);
-        let reason = |text: String| Reason { text, until: until.into(), command: String::new() };
+        let reason =
+            |text: String| Reason { code: ReasonCode::Draining, text, until: until.into(), command: String::new() };
         let number = std::num::NonZero::new(leaving.len())?.get();
         let allocations = count(number, "allocation");
         let staying: Vec<_> = leaving.into_iter().filter(|alloc| !alloc.desired.is_stop()).collect();
@@ -91,6 +93,7 @@ impl Group<'_> {
             ),
         };
         Reason {
+            code: ReasonCode::Draining,
             command: cause.as_ref().map(|_| cancel_command(staying)).unwrap_or_default(),
             text: format!("{leave} {wait}{}", cause.map(|cause| format!(". {cause}")).unwrap_or_default()),
             until: ends.min().unwrap_or(Timestamp::NONE).into(),
@@ -105,7 +108,7 @@ pub(crate) fn obstacle(state: &State, alloc: &Allocation, excluded: &[ExcludedNo
     if let Some(volume) = alloc.host_volumes().find(|volume| !is_elsewhere(&volume.source)) {
         return format!("volume {} is only on this node", volume.source);
     }
-    let is_own = |reason: &str, nodes: u64| reason == "being drained" && nodes == 1;
+    let is_own = |reason: &str, nodes: u64| reason == DRAINING && nodes == 1;
     match excluded.iter().find(|excluded| !is_own(&excluded.reason, excluded.nodes)) {
         Some(most) => format!("{} on {}", most.reason, count(usize::try_from(most.nodes).unwrap_or(0), "node")),
         None => "there is no other node".to_owned(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::{EvalStatus, Trigger};
@@ -131,6 +131,12 @@ impl Group<'_> {
         let cause = problem.as_ref().map(|problem| &problem.cause);
         let parts: Vec<_> = cause.map(|cause| cause.text.clone()).into_iter().chain(next).collect();
         let command = cause.map(|cause| cause.command.clone()).unwrap_or_default();
-        Failure { reason: Reason { text: parts.join("; "), until: at.into(), command }, problem }
+        let code = match outlook {
+            Outlook::Abandoned(_) => ReasonCode::Failed,
+            Outlook::Replacement => ReasonCode::AwaitsReplacement,
+            Outlook::Restart => ReasonCode::AwaitsRestart,
+            Outlook::Unready | Outlook::Unchanged => cause.map_or(ReasonCode::Failed, |cause| cause.code),
+        };
+        Failure { reason: Reason { code, text: parts.join("; "), until: at.into(), command }, problem }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A gap counts whether or not its cause is known, so that "starting" cannot last for ever.
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::Deployment;
 use orch_model::evaluation::EvalStatus;
@@ -58,7 +58,11 @@ impl Group<'_> {
             "It has served, ended with code 0 at {at}, and is restarted only after a failure. If it is done, stop it"
         );
         let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
-        Some(Gap { title: "Service has ended", reason: Reason { text, command, ..Reason::default() }, has_quit: true })
+        Some(Gap {
+            title: "Service has ended",
+            reason: Reason { code: ReasonCode::ServiceEnded, text, command, ..Reason::default() },
+            has_quit: true,
+        })
     }
 
     /// Instances without an allocation. An allocation that has failed is a failure, and no gap.
@@ -70,7 +74,12 @@ impl Group<'_> {
         let command = command("job why", &self.job.namespace, &[self.job.id.as_str()]);
         // Only the scheduler can say what the nodes lack, and not every caller has asked it.
         if self.state.live_evals_of_job(&key).any(|eval| eval.status == EvalStatus::Blocked) {
-            let reason = Reason { text: format!("{lead}, and no node has room"), command, ..Reason::default() };
+            let reason = Reason {
+                code: ReasonCode::Unplaced,
+                text: format!("{lead}, and no node has room"),
+                command,
+                ..Reason::default()
+            };
             return Some(Gap { title: "No node can run it", reason, has_quit: false });
         }
         // The allocations of a batch job that has ended may have been collected.
@@ -88,6 +97,7 @@ impl Group<'_> {
         let verb = if is_paused { "operator scheduler get-config" } else { "job eval" };
         let arguments: &[&str] = if is_paused { &[] } else { &[self.job.id.as_str()] };
         let reason = Reason {
+            code: ReasonCode::Missing,
             text: format!("{lead} since {}, {cause}", time(since)),
             command: crate::command::command(verb, &self.job.namespace, arguments),
             ..Reason::default()
@@ -113,7 +123,11 @@ impl Group<'_> {
         };
         let text = format!("Allocation {id} {fact} since {}", time(since));
         let command = command("alloc status", &self.job.namespace, &[&id]);
-        Some(Gap { title, reason: Reason { text, command, ..Reason::default() }, has_quit: false })
+        Some(Gap {
+            title,
+            reason: Reason { code: ReasonCode::Late, text, command, ..Reason::default() },
+            has_quit: false,
+        })
     }
 
     /// When an allocation began its present start, if it should be ready by now.

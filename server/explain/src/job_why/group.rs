@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_api::AllocMetric;
-use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, Reason, VersionCount};
+use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, Reason, ReasonCode, VersionCount};
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::Unplaced;
@@ -241,7 +241,7 @@ impl Group<'_> {
         if self.has_collected_failures() {
             let text = "The allocations have failed, were not replaced, and are garbage collected".to_owned();
             let command = command("job eval", &self.job.namespace, &[self.job.id.as_str()]);
-            reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+            reasons.push(Weight::Stuck, Reason { code: ReasonCode::Failed, text, command, ..Reason::default() });
         }
         self.add_lost(reasons);
         self.add_unplaced(reasons);
@@ -258,7 +258,7 @@ impl Group<'_> {
         let starting = self.tally.pending - paused;
         if starting > 0 {
             let text = format!("{} {} starting", count(starting, "allocation"), verb(starting, "is", "are"));
-            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+            reasons.add(Weight::Waiting, ReasonCode::Starting, text, Timestamp::NONE);
         }
         self.add_normal(reasons);
     }
@@ -277,7 +277,7 @@ impl Group<'_> {
                 count(number, "allocation"),
                 verb(number, "runs", "run")
             );
-            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+            reasons.add(Weight::Waiting, ReasonCode::Outdated, text, Timestamp::NONE);
         }
     }
 
@@ -302,7 +302,7 @@ impl Group<'_> {
             .min();
         let by = if next.is_some() { "by its schedule" } else { "by a user" };
         let text = format!("{} {} paused {by}", count(paused, "allocation"), verb(paused, "is", "are"));
-        reasons.add(Weight::Normal, text, next.unwrap_or(Timestamp::NONE));
+        reasons.add(Weight::Normal, ReasonCode::Paused, text, next.unwrap_or(Timestamp::NONE));
     }
 
     fn add_normal(&self, reasons: &mut Reasons) {
@@ -313,7 +313,7 @@ impl Group<'_> {
         if overdue > 0 {
             let text =
                 format!("{} ended by max_run_duration", count(overdue, "allocation") + verb(overdue, " was", " were"));
-            reasons.add(Weight::Stuck, text, Timestamp::NONE);
+            reasons.add(Weight::Stuck, ReasonCode::Expired, text, Timestamp::NONE);
         }
         let text = if desired == 0 && self.spec.is_autoscaled() {
             "The autoscaler has scaled the group to 0".to_owned()
@@ -327,6 +327,11 @@ impl Group<'_> {
         } else {
             return;
         };
-        reasons.add(Weight::Normal, text, Timestamp::NONE);
+        let code = match (running, complete) {
+            _ if desired == 0 => ReasonCode::Idle,
+            (0, 1..) => ReasonCode::Complete,
+            _ => ReasonCode::Running,
+        };
+        reasons.add(Weight::Normal, code, text, Timestamp::NONE);
     }
 }

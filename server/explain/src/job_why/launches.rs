@@ -1,6 +1,6 @@
 //! The health of a periodic job: a launch is expected to succeed in each period.
 
-use orch_api::why::{JobHealth, JobReasons, Reason};
+use orch_api::why::{JobHealth, JobReasons, Reason, ReasonCode};
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobStatus;
 use orch_model::{Job, Nanos, Timestamp};
@@ -82,6 +82,6 @@ impl<'s> Explainer<'s> {
 }
 
 fn degraded(title: &str, text: String, command: String) -> JobReasons {
-    let summary = Reason { text, command, ..Reason::default() };
+    let summary = Reason { code: ReasonCode::MissedLaunch, text, command, ..Reason::default() };
     JobReasons { summary, health: Some(JobHealth::Degraded), title: title.to_owned(), ..JobReasons::default() }
 }

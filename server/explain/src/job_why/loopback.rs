@@ -1,6 +1,6 @@
 //! Allocations that were placed while their node was on loopback, which it has left since.
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::{Allocation, Node};
 
 use super::group::Group;
@@ -21,7 +21,7 @@ impl Group<'_> {
                 verb(number, "has", "have")
             );
             let command = command("job restart -reschedule", &self.job.namespace, &[self.job.id.as_str()]);
-            reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+            reasons.push(Weight::Stuck, Reason { code: ReasonCode::Network, text, command, ..Reason::default() });
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 
 use super::group::Group;
 use crate::reasons::{Reasons, Weight};
@@ -21,7 +21,7 @@ impl Group<'_> {
         for node in nodes.filter(|node| node.described.mesh_conditions().next().is_some()).take(MAX_NODES) {
             for condition in node.described.mesh_conditions() {
                 let text = format!("Node {:?}: {}", node.described.name, condition.text);
-                reasons.push(Weight::Problem, Reason { text, ..Reason::default() });
+                reasons.push(Weight::Problem, Reason { code: ReasonCode::Network, text, ..Reason::default() });
             }
         }
     }

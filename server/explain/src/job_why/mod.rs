@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_api::why::{JobHealth, JobReasons, Reason};
+use orch_api::why::{JobHealth, JobReasons, Reason, ReasonCode};
 use orch_model::deployment::DeploymentReason;
 use orch_model::evaluation::{EvalStatus, Unplaced};
 use orch_model::job::{JobStatus, TaskGroup};
@@ -33,8 +33,7 @@ use self::group::{ExplainedGroup, Group};
 use self::tally::Tally;
 use crate::audience::Audience;
 use crate::changes::revert_notice;
-use crate::excluded_nodes::excluded;
-use crate::excluded_nodes::{examples, unavailable_nodes};
+use crate::excluded_nodes::{examples, excluded, unavailable_nodes};
 use crate::reasons::Weight;
 
 /// Gives the verdict on jobs: the one place where their health is decided.
@@ -116,7 +115,9 @@ fn explain_job<'s>(explainer: &'s Explainer<'s>, row: &'s JobRow, unplaced: &[Un
     let first = first.filter(|group| !is_evaluating || group.weight < Weight::Waiting);
     let summary = match first {
         Some(group) => summary(group, job),
-        None if is_evaluating => Reason { text: EVALUATING.to_owned(), ..Reason::default() },
+        None if is_evaluating => {
+            Reason { code: ReasonCode::Evaluating, text: EVALUATING.to_owned(), ..Reason::default() }
+        }
         None => Reason::default(),
     };
     let health = worst_health(job, &groups.iter().map(|group| group.health).collect::<Vec<_>>());
@@ -171,7 +172,7 @@ pub fn without_node(job: &Job) -> JobReasons {
     let text =
         format!("No node can run {}", if job.parent_id.is_empty() { "a part of the job" } else { "one of its runs" });
     let title = "No node can run it".to_owned();
-    let summary = Reason { text, command, ..Reason::default() };
+    let summary = Reason { code: ReasonCode::Unplaced, text, command, ..Reason::default() };
     JobReasons { summary, health: Some(JobHealth::Waiting), title, ..JobReasons::default() }
 }
 
@@ -179,8 +180,12 @@ pub fn without_node(job: &Job) -> JobReasons {
 fn expired(job: &Job) -> JobReasons {
     let max_wait = job.queue.as_ref().and_then(|queue| queue.max_wait).unwrap_or_default();
     let text = format!("The job was given up, because it had not started within its max_wait of {max_wait}");
-    let summary =
-        Reason { text, command: crate::command::command("job queue", &job.namespace, &[]), ..Reason::default() };
+    let summary = Reason {
+        code: ReasonCode::Expired,
+        text,
+        command: crate::command::command("job queue", &job.namespace, &[]),
+        ..Reason::default()
+    };
     JobReasons {
         summary,
         health: Some(JobHealth::Failing),
@@ -205,17 +210,18 @@ fn queue_of_children(state: &State, parent: &JobRow) -> String {
 
 /// The only reason of a job that has no allocations of its own.
 fn without_allocs(job: &Job, now: Timestamp) -> Option<Reason> {
-    let reason =
-        |text: &str, until: Timestamp| Some(Reason { text: text.to_owned(), until: until.into(), ..Reason::default() });
+    let reason = |code, text: &str, until: Timestamp| {
+        Some(Reason { code, text: text.to_owned(), until: until.into(), ..Reason::default() })
+    };
     if job.stop {
-        return reason("The job was stopped", Timestamp::NONE);
+        return reason(ReasonCode::Stopped, "The job was stopped", Timestamp::NONE);
     }
     if job.is_parameterized() {
-        return reason("The job runs when it is dispatched", Timestamp::NONE);
+        return reason(ReasonCode::Idle, "The job runs when it is dispatched", Timestamp::NONE);
     }
     match job.next_launch(now) {
-        Some(next) => reason("The job waits for its next launch", next),
-        None if job.is_periodic() => reason("The job has no launch ahead", Timestamp::NONE),
+        Some(next) => reason(ReasonCode::Idle, "The job waits for its next launch", next),
+        None if job.is_periodic() => reason(ReasonCode::Idle, "The job has no launch ahead", Timestamp::NONE),
         None => None,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::allocation::ClientStatus;
 use orch_model::node::NodeStatus;
 use orch_model::volume::{VolumeAsk, VolumeCapability, VolumeState};
@@ -50,7 +50,7 @@ impl Group<'_> {
                     "its data is on the sticky volume {name} of node {node}, which is gone: to start on another, delete the claim"
                 );
                 let command = command("volume claim delete", &key.namespace, &[&claim.id.to_string()]);
-                return Some(Reason { text, command, ..Reason::default() });
+                return Some(Reason { code: ReasonCode::Volume, text, command, ..Reason::default() });
             }
         }
         None
@@ -81,7 +81,7 @@ impl Group<'_> {
             _ => format!("volume {name} is only on {} nodes that take no allocations", holders.len()),
         };
         let command = holders.first().map(|node| status_command(node)).unwrap_or_default();
-        Some(Reason { text, command, ..Reason::default() })
+        Some(Reason { code: ReasonCode::Volume, text, command, ..Reason::default() })
     }
 
     /// Why `node`, which has the volume, cannot give it to an allocation.
@@ -90,7 +90,12 @@ impl Group<'_> {
         let Some(volume) = self.state.host_volumes_of_node(&node.id).find(|volume| volume.name == *name) else {
             let is_refused = !ask.read_only && node.described.host_volumes.get(name)?.read_only;
             let text = format!("volume {name} is read-only on node {:?}: set `read_only`", node.described.name);
-            return is_refused.then(|| Reason { text, command: status_command(node), ..Reason::default() });
+            return is_refused.then(|| Reason {
+                code: ReasonCode::Volume,
+                text,
+                command: status_command(node),
+                ..Reason::default()
+            });
         };
         let modes = |capability: &VolumeCapability| {
             format!("{} with {}", capability.access.as_str(), capability.attachment.as_str())
@@ -117,7 +122,7 @@ impl Group<'_> {
             format!("volume {name} allows one writer, and allocation {} {action}", short_id(&writer.id))
         };
         let command = command("volume status", &volume.namespace, &[&short_id(&volume.id)]);
-        Some(Reason { text, command, ..Reason::default() })
+        Some(Reason { code: ReasonCode::Volume, text, command, ..Reason::default() })
     }
 
     fn has_volume(&self, node: &Node, ask: &VolumeAsk) -> bool {
@@ -146,7 +151,7 @@ impl Group<'_> {
                 crate::volumes::notices::reported(self.state.node(&volume.node_id)?, volume)?
             );
             let command = command("volume status", &volume.namespace, &[&short_id(&volume.id)]);
-            Some(Reason { text, command, ..Reason::default() })
+            Some(Reason { code: ReasonCode::Volume, text, command, ..Reason::default() })
         });
         if let Some(reason) = found {
             reasons.push(Weight::Problem, reason);
@@ -176,7 +181,10 @@ impl Group<'_> {
         let is_cause = self.unplaced.is_some() && self.unreachable_volume().is_none();
         let weight = if is_cause { Weight::Stuck } else { Weight::Waiting };
         let text = if is_cause { format!("{text}, and no other node can take over") } else { text };
-        reasons.push(weight, Reason { text, command: status_command(first), ..Reason::default() });
+        reasons.push(
+            weight,
+            Reason { code: ReasonCode::NodeAway, text, command: status_command(first), ..Reason::default() },
+        );
     }
 
     pub(super) fn add_disconnected(&self, reasons: &mut Reasons) {
@@ -205,6 +213,6 @@ impl Group<'_> {
         if let Some((volume, node)) = volume.and_then(|volume| Some((volume, self.state.node(&volume.node_id)?))) {
             text += &format!("; volume {} is on node {:?}", volume.name, node.described.name);
         }
-        reasons.add(Weight::Waiting, text, Timestamp::NONE);
+        reasons.add(Weight::Waiting, ReasonCode::NodeAway, text, Timestamp::NONE);
     }
 }

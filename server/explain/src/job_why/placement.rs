@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_api::why::{NearMiss, Reason};
+use orch_api::why::{NearMiss, Reason, ReasonCode};
 use orch_model::allocation::StopReason;
 use orch_model::{Allocation, Timestamp};
 
 use super::attributes::unknown_attribute;
 use super::group::Group;
-use crate::excluded_nodes::missing_mesh;
 use crate::reasons::{Reasons, Weight};
 use crate::wording::{count, job_name, verb};
 
@@ -18,7 +17,12 @@ impl Group<'_> {
         let Some(unplaced) = self.unplaced else { return };
         let number = unplaced.count as usize;
         if let Some(limit) = self.state.job_row(&self.job.key()).and_then(|row| self.state.parent_limit(row)) {
-            return reasons.add(Weight::Waiting, format!("The job waits, because {limit}"), Timestamp::NONE);
+            return reasons.add(
+                Weight::Waiting,
+                ReasonCode::Queued,
+                format!("The job waits, because {limit}"),
+                Timestamp::NONE,
+            );
         }
         if let Some(exceeded) = unplaced.explanation.quota_exhausted.first() {
             let namespace = self.job.namespace.as_str();
@@ -27,14 +31,14 @@ impl Group<'_> {
                 count(number, "allocation"),
                 verb(number, "waits", "wait")
             );
-            return reasons.add(Weight::Stuck, text, Timestamp::NONE);
+            return reasons.add(Weight::Stuck, ReasonCode::OverQuota, text, Timestamp::NONE);
         }
         let mut text = match number {
             0 => "No node can run the group".to_owned(),
             _ => format!("{} {} no node", count(number, "allocation"), verb(number, "has", "have")),
         };
-        if let Some(Reason { text: cause, command, until }) = self.unreachable_volume() {
-            return reasons.push(Weight::Stuck, Reason { text: format!("{text}: {cause}"), command, until });
+        if let Some(cause) = self.unreachable_volume() {
+            return reasons.push(Weight::Stuck, Reason { text: format!("{text}: {}", cause.text), ..cause });
         }
         match self.excluded.first() {
             Some(most) => {
@@ -50,7 +54,7 @@ impl Group<'_> {
             let nodes = count(nearest.nodes as usize, "node");
             text.push_str(&format!("; it would fit on {nodes} {}", near_miss(nearest).change));
         }
-        reasons.add(Weight::Stuck, text, Timestamp::NONE);
+        reasons.add(Weight::Stuck, ReasonCode::Unplaced, text, Timestamp::NONE);
     }
 
     /// Why a group lacks allocations for the sake of another group.
@@ -61,14 +65,14 @@ impl Group<'_> {
         }
         if self.waits_for_others {
             let text = "The job has all_at_once, so this group waits until the others have nodes";
-            reasons.add(Weight::Waiting, text.to_owned(), Timestamp::NONE);
+            reasons.add(Weight::Waiting, ReasonCode::Queued, text.to_owned(), Timestamp::NONE);
         }
         let of_others = self.deployment.filter(|deployment| !deployment.groups.contains_key(&self.spec.name));
         if let Some(deployment) = of_others
             && self.state.job_row(&self.job.key()).is_some_and(|row| row.is_halted_by(deployment, self.spec))
         {
             let text = format!("No allocation is added, because deployment {} is {}", deployment.id, deployment.status);
-            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+            reasons.add(Weight::Waiting, ReasonCode::FailedDeployment, text, Timestamp::NONE);
         }
     }
 
@@ -85,14 +89,12 @@ impl Group<'_> {
         }
         for (job, number) in evicted {
             let text = format!("{} {} evicted for {job}", count(number, "allocation"), verb(number, "was", "were"));
-            reasons.add(Weight::Stuck, text, Timestamp::NONE);
+            reasons.add(Weight::Stuck, ReasonCode::Evicted, text, Timestamp::NONE);
         }
     }
 }
 
 pub(super) fn near_miss(near_miss: &orch_model::evaluation::NearMiss) -> NearMiss {
-    let constraint = near_miss.change.strip_prefix("without the constraint ").map(|text| text.trim_matches('"'));
-    let change = constraint.and_then(missing_mesh).map_or(near_miss.change.as_str(), |_| "if they had the mesh");
-    let change = change.replacen("if they ", verb(near_miss.nodes as usize, "if it ", "if they "), 1);
+    let change = near_miss.change.replacen("if they ", verb(near_miss.nodes as usize, "if it ", "if they "), 1);
     NearMiss { change, nodes: u64::from(near_miss.nodes) }
 }

@@ -1,5 +1,6 @@
 //! The limit on concurrent requests of tasks whose driver serves them.
 
+use orch_api::why::ReasonCode;
 use orch_model::Timestamp;
 use orch_model::allocation::TaskRunState;
 
@@ -21,7 +22,7 @@ impl Group<'_> {
                     task.name,
                     count(lowest, "request")
                 );
-                reasons.add(Weight::Normal, text, Timestamp::NONE);
+                reasons.add(Weight::Normal, ReasonCode::RequestLimit, text, Timestamp::NONE);
             }
         }
     }

@@ -14,14 +14,7 @@ pub(super) fn is_warming_up(alloc: &Allocation, now: Timestamp) -> bool {
     let allowed = deadline.map_or(WARM_UP, |deadline| WARM_UP.min(Nanos(deadline.0 / 10)));
     let started = alloc.tasks.iter().map(|task| task.started_at).max().unwrap_or_default();
     let mut reports = alloc.services.iter().flat_map(|all| &all.services);
-    now.since(started) < allowed && reports.all(|report| report.failure.is_empty() || is_unanswered(&report.failure))
-}
-
-/// A closed port or a failed command, in the words of a client. A status such as 404 is an answer.
-fn is_unanswered(failure: &str) -> bool {
-    failure.contains("Connection refused")
-        || failure.ends_with(" accepts no connections")
-        || failure.ends_with(" fails")
+    now.since(started) < allowed && reports.all(|report| report.failure.is_empty() || report.is_unanswered)
 }
 
 #[cfg(test)]
@@ -35,11 +28,11 @@ mod tests {
 
     #[test]
     fn a_closed_port_is_no_problem_until_it_is_late_or_the_task_has_restarted() {
-        let refused = "check GET /: Connection refused (os error 111)";
-        for (failure, secs, restarts, expected) in
-            [(refused, 29, 0, true), (refused, 30, 0, false), (refused, 3, 1, false), ("check GET /: 404", 3, 0, false)]
+        for (is_unanswered, secs, restarts, expected) in
+            [(true, 29, 0, true), (true, 30, 0, false), (true, 3, 1, false), (false, 3, 0, false)]
         {
-            let services = vec![ServiceReport { failure: failure.into(), ..ServiceReport::default() }];
+            let services =
+                vec![ServiceReport { failure: "check GET /".into(), is_unanswered, ..ServiceReport::default() }];
             let alloc = Allocation {
                 deployment_id: Some(DeploymentId::from_uuid(uuid::Uuid::max())),
                 tasks: Arc::from([TaskState { started_at: Timestamp(1), restarts, ..TaskState::default() }]),
@@ -47,7 +40,7 @@ mod tests {
                 ..testing::alloc(1, &Arc::new(testing::job("web", 1)))
             };
             let now = Timestamp(1).plus(Nanos::from_secs(secs));
-            assert_eq!(is_warming_up(&alloc, now), expected, "{failure} after {secs} s");
+            assert_eq!(is_warming_up(&alloc, now), expected, "{is_unanswered} after {secs} s");
         }
     }
 }

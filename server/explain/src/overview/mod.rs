@@ -60,6 +60,9 @@ pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, Cluste
     }
     problems.extend(cluster::fault_problems(state, findings.is_wanted, findings.is_operator));
     problems.extend(cluster::notifier_problems(state, findings.is_wanted, findings.is_operator));
+    for (severity, problem) in &mut problems {
+        severity.alert_kind().clone_into(&mut problem.code);
+    }
     problems.sort_by_key(|(severity, _)| *severity);
     problems
 }

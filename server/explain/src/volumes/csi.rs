@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use orch_api::why::Reason;
-use orch_model::allocation::{EventKind, TaskRunState};
+use orch_api::why::{Reason, ReasonCode};
+use orch_model::allocation::{EventCode, TaskRunState};
 use orch_model::csi::{Attachment, AttachmentState, CsiAsk, FENCES_ADVICE, Protocol};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Job, Namespace};
@@ -13,7 +13,7 @@ use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, has_one_writer, reaches};
 use crate::command::{command, short_id, status_command};
 
 fn reason(text: String, command: String) -> Reason {
-    Reason { text, command, ..Reason::default() }
+    Reason { code: ReasonCode::Volume, text, command, ..Reason::default() }
 }
 
 fn plugin_status(plugin: &str) -> String {
@@ -91,15 +91,12 @@ pub(crate) fn undeclared_fence(state: &State, job: &Job) -> Option<Reason> {
 
 /// Why a node has not mounted a volume that is attached to it, as the tasks that wait for it have reported.
 pub fn mount_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
-    let prefix = format!("Waiting for volume {}: ", attachment.volume.id);
     state.users_of_attachment(attachment).find_map(|user| {
         let waiting = user.tasks.iter().filter(|task| task.state == TaskRunState::Pending);
-        let cause = waiting.filter_map(|task| task.events.last()).find_map(|event| match &event.kind {
-            EventKind::TaskSetup(text) => text.strip_prefix(&prefix),
-            _ => None,
-        })?;
+        let mut waits = waiting.filter_map(|task| task.events.last()?.diagnosis.as_deref());
+        let wait = waits.find(|wait| wait.code == EventCode::AwaitsVolume && *wait.name == *attachment.volume.id)?;
         let plugin = &state.csi_volume(&attachment.volume)?.plugin_id;
-        Some(reason(cause.to_owned(), wait_command(state, user).unwrap_or_else(|| plugin_status(plugin))))
+        Some(reason(wait.detail.to_string(), wait_command(state, user).unwrap_or_else(|| plugin_status(plugin))))
     })
 }
 

@@ -1,6 +1,6 @@
 //! What the users of a host volume wait for while it moves.
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::HostVolume;
 use orch_model::volume::MovePhase;
 use orch_state::State;
@@ -12,7 +12,7 @@ use crate::reasons::Weight;
 pub(crate) fn move_of(state: &State, volume: &HostVolume) -> Option<(Weight, Reason)> {
     let name = &volume.name;
     let id = short_id(&volume.id);
-    let reason = |text, command| Reason { text, command, ..Reason::default() };
+    let reason = |text, command| Reason { code: ReasonCode::Volume, text, command, ..Reason::default() };
     let status = command("volume status", &volume.namespace, &[&id]);
     let Some(moving) = volume.mobility.moving else {
         let failure = volume.mobility.failure.as_ref()?;

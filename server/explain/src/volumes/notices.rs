@@ -1,6 +1,6 @@
 //! What keeps tasks from a host volume, and which copies it has left, as its nodes report it.
 
-use orch_api::why::Reason;
+use orch_api::why::{Reason, ReasonCode};
 use orch_model::node::NodeStatus;
 use orch_model::volume::VolumeState;
 use orch_model::{HostVolume, Node};
@@ -18,6 +18,7 @@ pub fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
             .iter()
             .filter(|notice| notice.volume == volume.id && !notice.kept_until.is_none());
         own.map(|notice| Reason {
+            code: ReasonCode::Volume,
             text: format!("on node {:?}, {}", node.described.name, notice.text),
             until: notice.kept_until.into(),
             command: String::new(),
@@ -29,7 +30,7 @@ pub fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
 
 /// Why tasks cannot use a volume now, as a clause.
 pub(crate) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
-    let reason = |text, command| Some(Reason { text, command, ..Reason::default() });
+    let reason = |text, command| Some(Reason { code: ReasonCode::Volume, text, command, ..Reason::default() });
     let delete = || command("volume delete -force", &volume.namespace, &[&short_id(&volume.id)]);
     let Some(node) = state.node(&volume.node_id) else { return reason("its node was purged".into(), delete()) };
     if volume.deleting {

@@ -308,7 +308,23 @@ impl ClassCheck {
     }
 }
 
+/// Words for the constraints that a group in the mesh implies. Users have not written them, and cannot remove them.
+pub fn missing_mesh(constraint: &str) -> Option<&'static str> {
+    // A node without root fails this one first.
+    if constraint == "${attr.plugins.cni.version.bridge} semver >= 0.4.0" {
+        return Some("no bridge and no mesh (they need an agent as root, and a kernel with nftables)");
+    }
+    match constraint.strip_prefix("${attr.orch.features} set_contains ")? {
+        "mesh" => Some("no mesh (it needs an agent as root, a kernel with tproxy, and a recent orch)"),
+        "mesh_links" => Some("no mesh (it needs a recent orch)"),
+        _ => None,
+    }
+}
+
 fn without(constraint: &CompiledConstraint) -> String {
+    if missing_mesh(constraint.text()).is_some() {
+        return "if they had the mesh".to_owned();
+    }
     format!("without the constraint \"{}\"", constraint.text())
 }
 
