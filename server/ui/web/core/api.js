@@ -9,15 +9,20 @@ export class ApiError extends Error {
   /**
    * @param {number} status 0 if the agent did not answer.
    * @param {string} message
+   * @param {string} [code] From the header `X-Orch-Error`.
    */
-  constructor(status, message) {
+  constructor(status, message, code = "") {
     super(message);
     this.status = status;
+    this.code = code;
   }
 }
 
-/** @param {{message: string} | undefined} error Whether a client agent failed the request because it has no server. */
-export const needsServer = (error) => !!error?.message.startsWith("this client has no connection to a server");
+/** @param {unknown} error */
+export const codeOf = (error) => (error instanceof ApiError ? error.code : "");
+
+/** @param {unknown} error Whether a client agent failed the request because it has no server. */
+export const needsServer = (error) => ["no_server", "needs_local_token"].includes(codeOf(error));
 
 /**
  * Fills in the parameter of a path below `/v1`: `path("/job/{job_id}", id)`.
@@ -55,8 +60,9 @@ export async function request(route, { method, params, body, signal, secret = to
       throw signal?.aborted ? error : new ApiError(0, "The agent does not answer");
     },
   );
-  if (!response.ok) throw new ApiError(response.status, (await response.text()).trim() || `Status ${response.status}`);
-  return response;
+  if (response.ok) return response;
+  const message = (await response.text()).trim() || `Status ${response.status}`;
+  throw new ApiError(response.status, message, response.headers.get("X-Orch-Error") ?? "");
 }
 
 /**

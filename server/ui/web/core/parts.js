@@ -1,7 +1,7 @@
 // The components that all pages share.
 import { html, signal, useEffect, useId, useState } from "../lib/core.js";
 import { address, asset, link, settings } from "./address.js";
-import { needsServer } from "./api.js";
+import { codeOf } from "./api.js";
 import { duration, millis, short, withShortIds } from "./format.js";
 import { isTokenKnown, token } from "./session.js";
 
@@ -199,18 +199,18 @@ export const Empty = ({ title, children }) => html`<div class="empty card"><stro
 /** @param {{error: unknown, what?: string}} props `what` is the thing that could not be read. */
 export function Failure({ error, what }) {
   const { status, message } = /** @type {{status?: number, message: string}} */ (error);
-  const needsLocalToken = message.endsWith("/local-token");
-  if (needsServer({ message }) && !needsLocalToken)
+  const code = codeOf(error);
+  if (code === "no_server")
     return html`<${Empty} title="Only a server knows ${what ?? "this"}" />`;
-  if (message === "No path to node")
+  if (code === "no_path_to_node")
     return html`<div role="alert"><${Notice} tone="warn" title="The node does not answer" /></div>`;
   if (status === 404 && what)
     return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
-  const needsToken = needsLocalToken || (status === 403 && /^(Permission denied|ACL token)/.test(message));
+  const needsToken = ["permission_denied", "invalid_token", "needs_owner", "needs_local_token"].includes(code);
   if (!needsToken) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;
   if (!isTokenKnown.value) return null;
   const title =
-    token.value && message.startsWith("Permission")
+    token.value && code === "permission_denied"
       ? `Your token may not ${what ? `read ${what}` : "do this"}`
       : "This needs a valid token";
   const signIn = html`<a class="button" href=${link(["settings", "tokens"], { back: location.pathname + location.search })}>Sign in</a>`;

@@ -26,14 +26,14 @@ function Cause({ alloc }) {
   const { data: why } = useRead(path("/orch/allocation/{alloc_id}/why", alloc.ID), {
     watch: [`Allocation:${alloc.ID}`, "Node", `Deployment:${alloc.JobID}`],
   });
-  if (!why || (!why.Cause && why.Summary.Text === "It runs")) return null;
+  if (!why || (!why.Cause && why.Summary.Code === "running")) return null;
   const tone =
     alloc.ClientStatus === "running" ? (why.Cause ? "warn" : "busy") : why.Cause ? "bad" : toneOf(alloc.ClientStatus);
   const next = alloc.NextAllocation;
   // The facts below link to the replacement and to the evaluation.
   const others = (why.Reasons ?? [])
     .slice(1)
-    .filter(({ Text }) => !/^(It runs|It failed$|Its node was chosen|Allocation \S+ replaced)/.test(Text));
+    .filter(({ Code }) => !["running", "failed", "placed", "replaced"].includes(Code));
   const actions = html`${why.Cause?.HasExited && html`<a class="button" href=${allocationLink(alloc.ID, why.Cause.Task, "logs")}>Read its log</a>`}
     ${next && html`<a class="button" href=${allocationLink(next)}>Open the replacement</a>`}`;
   return html`<${Notice} tone=${tone} title=${sentence(why.Summary)} actions=${(why.Cause?.HasExited || next) && actions}>

@@ -85,12 +85,12 @@ export const inPlainWords = (text) =>
   PLAIN_WORDS.reduce((plain, [jargon, words]) => plain.replace(jargon, words), text);
 
 /** @param {TaskEvent} event */
-export function eventMessage({ Type, DisplayMessage, ExitCode, Signal }) {
+export function eventMessage({ Type, DisplayMessage, Details, ExitCode, Signal }) {
   if (Type === "Started") return "Started";
   if (Type !== "Terminated") return inPlainWords(DisplayMessage || Type);
-  if (DisplayMessage.includes("OOM Killed")) return "OOM killed: it used all its memory";
-  const message = /Exit Message: (.*)/.exec(DisplayMessage)?.[1];
-  if (DisplayMessage.startsWith("Exit Code: unknown"))
+  if (Details.oom_killed === "true") return "OOM killed: it used all its memory";
+  const message = Details.exit_message && JSON.stringify(Details.exit_message);
+  if (ExitCode === -1 && !Signal)
     return `Ended without an exit code${message ? `: ${message}` : ""}`;
   return `${Signal ? `Ended by signal ${Signal}` : `Exited with code ${ExitCode}`}${message ? `: ${message}` : ""}`;
 }

@@ -33,7 +33,7 @@ async function refusal(route, params) {
     () => null,
     (error) => error,
   );
-  if (error && !error.message.includes("speaks websocket")) return error;
+  if (error && error.code !== "needs_upgrade") return error;
   return new Error(
     "The websocket was refused. A proxy in front of the agent must pass on the headers Upgrade and Host.",
   );

@@ -63,7 +63,7 @@ export function RevertedAnalyses({ job }) {
     per_page: 2,
   });
   const previous = data?.find(
-    (it) => it.JobVersion === job.Version - 1 && it.StatusDescription.includes("rolling back to"),
+    (it) => it.JobVersion === job.Version - 1 && it.RevertedTo !== undefined,
   );
   return (
     previous &&

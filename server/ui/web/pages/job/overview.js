@@ -50,13 +50,10 @@ const Autoscaling = lazy(() => import("./autoscaling.js"));
 /** @param {Task} task */
 const cpuOf = ({ Resources }) => (Resources.Cores ? count(Resources.Cores, "core") : megahertz(Resources.CPU));
 
-/** @type {(reason: string) => string} The label for the time `Until` of a reason. */
-function nextStep(reason) {
-  return /waits? for a (restart|replacement)/.test(reason)
-    ? "Next attempt"
-    : /drain/i.test(reason)
-      ? "The drain goes on at the latest"
-      : "Deadline";
+/** @type {(code: string) => string} The label for the time `Until` of a reason. */
+function nextStep(code) {
+  if (code === "awaits_restart" || code === "awaits_replacement") return "Next attempt";
+  return code === "draining" ? "The drain goes on at the latest" : "Deadline";
 }
 
 /** @param {{job: Job, why: JobReasons}} props Nothing if the facts below say it all. */
@@ -88,7 +85,7 @@ function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }
     ${title && html`<p>${sentence}</p>`}
     ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
     ${isFailedDeployment && html`<p>A deployment stays failed, also if its tasks recover. The next version of the job begins a new one.</p>`}
-    ${Summary.Until && html`<p>${nextStep(Summary.Text)} <${Time} at=${Summary.Until} /></p>`}
+    ${Summary.Until && html`<p>${nextStep(Summary.Code)} <${Time} at=${Summary.Until} /></p>`}
     ${command && html`<${Command} text=${command} />`}
   <//>`;
 }

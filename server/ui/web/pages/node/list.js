@@ -1,6 +1,6 @@
 // The list of nodes.
 import { nodeLink, param } from "../../core/address.js";
-import { quote } from "../../core/api.js";
+import { ApiError, quote } from "../../core/api.js";
 import { count, number, short } from "../../core/format.js";
 import { FilterLine, Table } from "../../core/list.js";
 import { Action, Empty, Failure, loaded, Page, State } from "../../core/parts.js";
@@ -109,7 +109,7 @@ export default function Nodes() {
   const note = states.length > 0 && `${count(states.length, "node")}: ${counts.join(", ")}`;
   return html`<${Page} title="Nodes" note=${note} actions=${html`<${Action} kind="primary" onClick=${addNode}>Add a node<//>`}>
     ${loaded(read, "nodes", ({ Nodes: nodes }) => {
-      if (!nodes) return html`<${Failure} error=${{ status: 403, message: "Permission denied" }} what="nodes" />`;
+      if (!nodes) return html`<${Failure} error=${new ApiError(403, "Permission denied", "permission_denied")} what="nodes" />`;
       if (nodes.length) return html`<${NodeTable} nodes=${nodes} />`;
       return html`<${Empty} title="No nodes yet">
         <p>Nodes are the machines that run tasks. “Add a node” gives the command with which one joins.</p>
