@@ -36,6 +36,9 @@ pub struct Deployment {
     pub status: DeploymentStatus,
     /// Explanation of the status.
     pub status_description: String,
+    /// The version to which its failure has reverted the job.
+    #[json(omit_empty)]
+    pub reverted_to: Option<u64>,
     /// The priority of its evaluations.
     pub eval_priority: u64,
     /// Index of its creation.
@@ -178,6 +181,7 @@ impl Deployment {
             task_groups: groups.iter().map(|(name, group)| (name.clone(), DeploymentState::of(group))).collect(),
             status: *status,
             status_description: deployment.description(),
+            reverted_to: deployment.reason.reverted_to(),
             eval_priority: u64::from(*priority),
             create_index: create_index.0,
             modify_index: modify_index.0,

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     fn status_error(status: StatusCode) -> Error {
-        Error::Status { status, message: "no cluster leader".into() }
+        Error::status(status, &http::HeaderMap::new(), b"no cluster leader")
     }
 
     #[tokio::test(start_paused = true)]
@@ -91,7 +91,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_of_unknown_outcome_is_retried_only_if_it_is_idempotent() {
-        let status = |status, message: &str| Error::Status { status, message: message.into() };
+        let status = |status, message: &str| Error::status(status, &http::HeaderMap::new(), message.as_bytes());
         let no_leader = || status(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader");
         let unknown = || status(StatusCode::SERVICE_UNAVAILABLE, "the outcome is unknown: look before repeating it");
         let refused = || status(StatusCode::INTERNAL_SERVER_ERROR, "1 error(s) occurred:");

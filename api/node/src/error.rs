@@ -2,6 +2,7 @@
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
+use orch_model::error_code::{ErrorCode, HEADER};
 
 /// The cause of an error, from which its HTTP status follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,6 +28,20 @@ pub enum Kind {
 }
 
 impl Kind {
+    const fn code(self) -> ErrorCode {
+        match self {
+            Self::NotFound => ErrorCode::NotFound,
+            Self::Invalid => ErrorCode::Invalid,
+            Self::Forbidden => ErrorCode::Forbidden,
+            Self::Conflict => ErrorCode::Conflict,
+            Self::TooMany => ErrorCode::RateLimited,
+            Self::NotImplemented => ErrorCode::NotImplemented,
+            Self::NotLeader => ErrorCode::NoLeader,
+            Self::Unavailable => ErrorCode::Unavailable,
+            Self::Internal => ErrorCode::Internal,
+        }
+    }
+
     const fn status(self) -> StatusCode {
         match self {
             Self::NotFound => StatusCode::NOT_FOUND,
@@ -73,11 +88,12 @@ impl StatusOverride {
     }
 }
 
-/// Why a request failed: a kind for programs, and a message for users.
+/// Why a request failed: a kind and a code for programs, and a message for users.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     kind: Kind,
+    code: ErrorCode,
     message: String,
     status_override: Option<StatusOverride>,
 }
@@ -85,7 +101,18 @@ pub struct Error {
 impl Error {
     /// An error of any kind.
     pub fn new(kind: Kind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), status_override: None }
+        Self { kind, code: kind.code(), message: message.into(), status_override: None }
+    }
+
+    /// Replaces the code of its kind with a finer one.
+    #[must_use]
+    pub fn with_code(self, code: ErrorCode) -> Self {
+        Self { code, ..self }
+    }
+
+    /// A node has no session with a server. `detail` may be empty.
+    pub fn no_path_to_node(detail: &str) -> Self {
+        Self::not_found(format!("No path to node{detail}")).with_code(ErrorCode::NoPathToNode)
     }
 
     /// An error of [`Kind::NotFound`].
@@ -117,7 +144,11 @@ impl Error {
 
     /// A write that may have been applied or not.
     pub fn outcome_unknown(message: impl Into<String>) -> Self {
-        Self { status_override: Some(StatusOverride::OutcomeUnknown), ..Self::new(Kind::Unavailable, message) }
+        Self {
+            status_override: Some(StatusOverride::OutcomeUnknown),
+            code: ErrorCode::OutcomeUnknown,
+            ..Self::new(Kind::Unavailable, message)
+        }
     }
 
     /// A rejected job.
@@ -163,19 +194,32 @@ impl Error {
 
     /// There is no route for the path.
     pub fn unknown_path() -> Self {
-        Self { status_override: Some(StatusOverride::UnknownPath), ..Self::not_found("") }
+        Self {
+            status_override: Some(StatusOverride::UnknownPath),
+            code: ErrorCode::UnknownRoute,
+            ..Self::not_found("")
+        }
     }
 
     /// The request is for the region `wanted`, but this agent belongs to `own`.
     pub fn other_region(wanted: &str, own: &str) -> Self {
         let message =
             format!("No path to region {wanted:?}: this agent is of region {own:?}, to which it is not joined");
-        Self { status_override: Some(StatusOverride::OtherRegion), ..Self::invalid(message) }
+        Self {
+            status_override: Some(StatusOverride::OtherRegion),
+            code: ErrorCode::UnknownRegion,
+            ..Self::invalid(message)
+        }
     }
 
     /// The error's cause.
     pub const fn kind(&self) -> Kind {
         self.kind
+    }
+
+    /// The code in the header of the response.
+    pub const fn code(&self) -> ErrorCode {
+        self.code
     }
 
     /// The HTTP status of the response.
@@ -188,6 +232,7 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let status = self.status();
         let mut response = (status, self.message).into_response();
+        response.headers_mut().insert(HEADER, HeaderValue::from_static(self.code.as_str()));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         response
     }

@@ -92,7 +92,7 @@ impl Client {
         if answer.status.is_success() || answer.status == StatusCode::INTERNAL_SERVER_ERROR {
             return decode("/v1/agent/health", &answer.body);
         }
-        Err(Error::status(answer.status, &answer.body))
+        Err(Error::status(answer.status, &answer.headers, &answer.body))
     }
 
     /// Follows the log of an agent. The frames hold whole lines.
@@ -216,7 +216,7 @@ impl Client {
         if answer.status.is_success() || is_unhealthy {
             return decode(path, &answer.body);
         }
-        Err(Error::status(answer.status, &answer.body))
+        Err(Error::status(answer.status, &answer.headers, &answer.body))
     }
 
     /// How the leader maintains the set of servers.

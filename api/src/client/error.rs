@@ -1,9 +1,10 @@
 //! Errors of the client.
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
+use orch_model::error_code::ErrorCode;
 
-use super::Address;
 use super::tls::HttpsFailure;
+use super::{Address, ErrorMessage};
 
 /// The class of an [`Error`], which decides what a program can do about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -73,7 +74,7 @@ pub enum Error {
     Timeout { address: Address, seconds: u64 },
     /// The agent responded with an error; `message` is its body.
     #[error("{message} (HTTP {})", status.as_u16())]
-    Status { status: StatusCode, message: String },
+    Status { status: StatusCode, message: ErrorMessage },
     /// The agent ended a command in a task, or refused to run it.
     #[error("{message}")]
     Ended { message: String },
@@ -101,14 +102,14 @@ pub enum Error {
 }
 
 impl Error {
-    pub(super) fn status(status: StatusCode, body: &[u8]) -> Self {
-        let message = String::from_utf8_lossy(body).trim().to_owned();
-        let message = if message.is_empty() {
-            status.canonical_reason().unwrap_or("the agent gave no reason").to_owned()
-        } else {
-            message
-        };
-        Self::Status { status, message }
+    /// The error for a response whose status is no success.
+    pub fn status(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Self {
+        Self::Status { status, message: ErrorMessage::of_response(status, headers, body) }
+    }
+
+    /// The code of the agent's response; [`ErrorCode::Unknown`] if there was none. It is finer than [`Self::kind`].
+    pub const fn code(&self) -> ErrorCode {
+        if let Self::Status { message, .. } = self { message.code } else { ErrorCode::Unknown }
     }
 
     /// The class of the error.
@@ -117,12 +118,12 @@ impl Error {
             Self::Unreachable { .. } if self.is_tls() => ErrorKind::Tls,
             Self::Unreachable { .. } => ErrorKind::Unreachable,
             Self::Broken { .. } | Self::Timeout { .. } | Self::Lost { .. } => ErrorKind::Interrupted,
+            // As in Nomad, these may have status 500.
             Self::Status { .. } if self.is_no_leader() => ErrorKind::NoLeader,
-            // As in Nomad, a refused job has status 500.
-            Self::Status { message, .. } if message.starts_with("Enforcing job modify index") => ErrorKind::Conflict,
-            Self::Status { message, .. } if is_list_of_problems(message) => ErrorKind::Invalid,
-            // A region that is joined but away has another text.
-            Self::Status { message, .. } if is_unknown_region(message) => ErrorKind::Invalid,
+            Self::Status { message, .. } if message.code == ErrorCode::Conflict => ErrorKind::Conflict,
+            Self::Status { message, .. } if matches!(message.code, ErrorCode::Invalid | ErrorCode::UnknownRegion) => {
+                ErrorKind::Invalid
+            }
             Self::Status { status, .. } => match *status {
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ErrorKind::PermissionDenied,
                 StatusCode::NOT_FOUND => ErrorKind::NotFound,
@@ -146,12 +147,12 @@ impl Error {
 
     /// Whether the request failed because there was no leader. Nothing was changed.
     pub fn is_no_leader(&self) -> bool {
-        matches!(self, Self::Status { status, message } if status.is_server_error() && message.starts_with("No cluster leader"))
+        self.code() == ErrorCode::NoLeader
     }
 
     /// Whether the agent refuses plain HTTP from this machine.
     pub(super) fn asks_for_https(&self) -> bool {
-        matches!(self, Self::Status { status: StatusCode::FORBIDDEN, message } if message.contains("speaks HTTPS"))
+        self.code() == ErrorCode::NeedsHttps
     }
 
     /// Whether a write may have been applied: the leader was lost before it could respond.
@@ -168,15 +169,6 @@ impl Error {
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Status { status, .. } if *status == StatusCode::NOT_FOUND)
     }
-}
-
-/// Whether the message begins like `2 error(s) occurred:`, as the message of a failed validation does.
-fn is_list_of_problems(message: &str) -> bool {
-    message.lines().next().is_some_and(|line| line.starts_with(char::is_numeric) && line.ends_with(" occurred:"))
-}
-
-fn is_unknown_region(message: &str) -> bool {
-    message.starts_with("No path to region") && message.contains("to which it is not joined")
 }
 
 fn bad_token(source: &http::Error) -> &'static str {
@@ -199,15 +191,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statuses_are_classified_by_their_remedy() {
+    fn the_code_decides_whatever_the_text_says() {
+        for (code, kind) in [
+            ("no_leader", ErrorKind::NoLeader),
+            ("conflict", ErrorKind::Conflict),
+            ("unknown_region", ErrorKind::Invalid),
+            ("internal", ErrorKind::Server),
+            ("of_a_newer_agent", ErrorKind::Server),
+        ] {
+            let headers =
+                HeaderMap::from_iter([(orch_model::error_code::HEADER.parse().unwrap(), code.parse().unwrap())]);
+            assert_eq!(Error::status(StatusCode::INTERNAL_SERVER_ERROR, &headers, b"No cluster leader").kind(), kind);
+        }
+    }
+
+    #[test]
+    fn responses_without_a_code_are_classified_by_their_remedy() {
         for (status, message, kind, is_temporary) in [
             (400, "Job must be specified", ErrorKind::Invalid, false),
-            (
-                500,
-                "No path to region \"x\": this agent is of region \"a\", to which it is not joined",
-                ErrorKind::Invalid,
-                false,
-            ),
             (500, "No path to region \"x\": connection refused", ErrorKind::Server, true),
             (403, "Permission denied", ErrorKind::PermissionDenied, false),
             (404, "job not found", ErrorKind::NotFound, false),
@@ -221,7 +222,8 @@ mod tests {
             (501, "not supported", ErrorKind::Invalid, false),
             (503, "the outcome is unknown", ErrorKind::OutcomeUnknown, true),
         ] {
-            let found = Error::status(StatusCode::from_u16(status).unwrap(), message.as_bytes()).kind();
+            let found =
+                Error::status(StatusCode::from_u16(status).unwrap(), &HeaderMap::new(), message.as_bytes()).kind();
             assert_eq!((found, found.is_temporary()), (kind, is_temporary), "{status} {message}");
         }
     }

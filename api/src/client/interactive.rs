@@ -127,9 +127,9 @@ impl Client {
         let answer = self.send_over(connection, request, ANSWER_TIMEOUT).await?;
         let (connection, mut response) = answer.map_err(|failure| self.broken(failure.source))?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            let status = response.status();
-            let body = self.read(connection, response.into_body(), ANSWER_TIMEOUT).await?;
-            return Err(Error::status(status, &body));
+            let (head, body) = response.into_parts();
+            let body = self.read(connection, body, ANSWER_TIMEOUT).await?;
+            return Err(Error::status(head.status, &head.headers, &body));
         }
         let upgraded = hyper::upgrade::on(&mut response).await.map_err(|source| self.broken(source))?;
         Ok(TokioIo::new(upgraded))

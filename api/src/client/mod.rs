@@ -11,6 +11,7 @@
 mod address;
 mod connection;
 mod error;
+mod error_message;
 mod frames;
 mod notify;
 mod query;
@@ -63,11 +64,13 @@ pub use address::{Address, InvalidAddress};
 pub use allocations::LogOptions;
 pub use cluster::{LogExportRequest, MonitorRequest};
 pub use error::{Error, ErrorKind};
+pub use error_message::ErrorMessage;
 pub use events::EventOptions;
 pub use frames::Frames;
 pub use interactive::{ActionOptions, Exec, ExecOptions, ExecReader, ExecWriter, PortConnection};
 pub use job_logs::{JobLogLines, JobLogOptions};
 pub use jobs::DeregisterOptions;
+pub use orch_model::error_code::ErrorCode;
 pub use query::{QueryMeta, QueryOptions};
 pub use tls::Tls;
 /// The version of rustls whose configuration [`Tls`] takes.
@@ -276,9 +279,9 @@ impl Client {
         response: http::Response<Incoming>,
         within: Duration,
     ) -> Result<Bytes, Error> {
-        let status = response.status();
-        let body = self.read(connection, response.into_body(), within).await?;
-        if status.is_success() { Ok(body) } else { Err(Error::status(status, &body)) }
+        let (head, body) = response.into_parts();
+        let body = self.read(connection, body, within).await?;
+        if head.status.is_success() { Ok(body) } else { Err(Error::status(head.status, &head.headers, &body)) }
     }
 
     /// Sends a request over an idle connection, or a new one.

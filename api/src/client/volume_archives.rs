@@ -43,8 +43,12 @@ impl Client {
         let mut connection = self.connect().await?;
         let response = connection.send(request).await.map_err(|failure| self.broken(failure.source))?;
         // After an early refusal the connection is still sending, so it does not become idle.
-        let status = response.status();
-        let body = response.into_body().collect().await.map_err(|source| self.broken(source))?.to_bytes();
-        if status.is_success() { decode(&path, &body) } else { Err(Error::status(status, &body)) }
+        let (head, body) = response.into_parts();
+        let body = body.collect().await.map_err(|source| self.broken(source))?.to_bytes();
+        if head.status.is_success() {
+            decode(&path, &body)
+        } else {
+            Err(Error::status(head.status, &head.headers, &body))
+        }
     }
 }

@@ -98,7 +98,7 @@ mod tests {
             requests.push((options.index, start.elapsed()));
             std::future::ready(match answers.next().unwrap_or(Err(403)) {
                 Ok(index) => Ok(((), QueryMeta { index, ..QueryMeta::default() })),
-                Err(status) => Err(Error::status(StatusCode::from_u16(status).unwrap(), b"")),
+                Err(status) => Err(Error::status(StatusCode::from_u16(status).unwrap(), &http::HeaderMap::new(), b"")),
             })
         });
         let items = results.map(|item| item.map(|((), meta)| meta.index).map_err(|error| error.kind())).collect().await;

@@ -38,6 +38,7 @@ pub mod node;
 pub mod allocation;
 pub mod deployment;
 pub mod enrolment;
+pub mod error_code;
 pub mod evaluation;
 pub mod keyring;
 

@@ -1,7 +1,6 @@
 //! Hints for the errors of agents that do not name their remedy.
 
-use http::StatusCode;
-use orch_api::client::Error;
+use orch_api::client::{Error, ErrorCode};
 
 use crate::terminal;
 
@@ -12,14 +11,11 @@ pub(super) fn add(error: anyhow::Error, has_token: bool) -> anyhow::Error {
     }
 }
 
-/// Other errors with these statuses, such as those of a quota or a missing job, name their cause.
+/// Other errors, such as those of a quota or a missing job, name their cause.
 fn hint(error: &Error, has_token: bool) -> Option<&'static str> {
-    let Error::Status { status, message } = error else { return None };
-    match (*status, message.as_str()) {
-        (StatusCode::FORBIDDEN, "Permission denied") if !has_token => {
-            Some("set ORCH_TOKEN or -token to a token of this cluster")
-        }
-        (StatusCode::NOT_FOUND, "Not Found") => {
+    match error.code() {
+        ErrorCode::PermissionDenied if !has_token => Some("set ORCH_TOKEN or -token to a token of this cluster"),
+        ErrorCode::UnknownRoute => {
             Some("an agent may be too old for this command; `orch server members` lists the servers' versions")
         }
         _ => None,
@@ -28,10 +24,12 @@ fn hint(error: &Error, has_token: bool) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+
     use super::*;
 
     fn text(status: StatusCode, message: &str, has_token: bool) -> String {
-        terminal::describe(&add(Error::Status { status, message: message.into() }.into(), has_token))
+        terminal::describe(&add(Error::status(status, &http::HeaderMap::new(), message.as_bytes()).into(), has_token))
     }
 
     #[test]
@@ -43,7 +41,7 @@ mod tests {
 
     #[test]
     fn only_an_unknown_route_points_to_older_agents() {
-        assert!(text(StatusCode::NOT_FOUND, "Not Found", true).contains("may be too old"));
+        assert!(text(StatusCode::NOT_FOUND, "", true).contains("may be too old"));
         assert_eq!(text(StatusCode::NOT_FOUND, "job not found", true), "job not found (HTTP 404)");
     }
 }

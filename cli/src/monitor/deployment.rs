@@ -14,17 +14,13 @@ use super::{heading, now, step};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::output::{Verbose, printable};
-use crate::retry;
-use crate::terminal;
 use crate::views::allocations;
+use crate::{retry, terminal};
 
 /// Time to wait for the deployment of a rollback.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shortest time between two requests for the problem of a deployment.
 const EXPLAIN_PAUSE: Duration = Duration::from_millis(500);
-/// In the description of a failed deployment, before the version that is restored.
-const ROLLING_BACK: &str = " - rolling back to job version ";
-
 /// Follows the deployment `id` to its end. If the job is rolled back, follows that deployment as well.
 ///
 /// `wait` is the longest time between two requests. The exit code is a failure unless the deployment `id` succeeds.
@@ -34,7 +30,7 @@ pub(crate) async fn deployment(context: &Context, id: &str, wait: Duration, verb
         return Ok(SUCCESS);
     }
     let mut last = first.clone();
-    while is_rolled_back(&last) {
+    while last.reverted_to.is_some() {
         let Some(next) = rollback_of(context, &last).await? else {
             step("The deployment of the rollback has not started yet; see `orch job status`");
             break;
@@ -97,9 +93,9 @@ fn failure(failed: &Deployment, problem: Option<&Problem>, last: &Deployment) ->
         let cause = problem.cause.as_ref().map_or(&problem.reason.text, |cause| &cause.text);
         text.push_str(&format!(" ({})", printable(cause.clone())));
     }
-    if let Some((_, stable)) = failed.status_description.split_once(ROLLING_BACK).filter(|_| last.id != failed.id) {
-        // The figures of an analysis, or the dependency that has failed, may follow the version.
-        let stable = stable.split_once(':').map_or(stable, |(version, _)| version);
+    if let Some(stable) = failed.reverted_to
+        && last.id != failed.id
+    {
         let outcome = if last.status == DeploymentStatus::Successful { "runs again" } else { "could not be restored" };
         text.push_str(&format!("; version {stable} {outcome}"));
     }
@@ -120,13 +116,6 @@ fn summary(ended: &Deployment, verbose: Verbose) -> String {
     let Deployment { id, status, status_description, .. } = ended;
     let id = verbose.id(id);
     format!("Deployment \"{id}\" finished with status \"{status}\" ({status_description})")
-}
-
-/// Whether the job is rolled back to an earlier version. The API has this only in the description.
-fn is_rolled_back(ended: &Deployment) -> bool {
-    ended.status == DeploymentStatus::Failed
-        && ended.task_groups.values().any(|group| group.auto_revert)
-        && ended.status_description.contains(ROLLING_BACK)
 }
 
 /// Waits for the deployment that rolls the job back; `None` if it does not start in time.
@@ -153,32 +142,16 @@ mod tests {
     use crate::views::deployments::tests::{SHORT, deployment};
 
     #[test]
-    fn the_restored_version_is_named_without_the_cause_that_follows_it() {
-        let status_description = format!("Failed due to a dependency{ROLLING_BACK}3: group \"web\" was skipped");
-        let failed = Deployment { job_version: 4, status_description, ..deployment() };
+    fn the_restored_version_is_named() {
+        let failed = Deployment { job_version: 4, reverted_to: Some(3), ..deployment() };
         let rollback = Deployment { id: "next".into(), status: DeploymentStatus::Successful, ..deployment() };
         assert_eq!(failure(&failed, None, &rollback), "Version 4 failed; version 3 runs again");
     }
 
     #[test]
-    fn a_rollback_is_recognised_by_the_description_of_the_failed_deployment() {
-        let with = |auto_revert: bool, description: &str| {
-            let mut ended = Deployment { status: DeploymentStatus::Failed, ..deployment() };
-            ended.status_description = description.to_owned();
-            ended.task_groups.values_mut().for_each(|group| group.auto_revert = auto_revert);
-            ended
-        };
-        let rolled = with(true, "Failed due to progress deadline - rolling back to job version 3");
-        assert!(is_rolled_back(&rolled));
-        assert!(!is_rolled_back(&with(
-            true,
-            "Failed due to progress deadline - no stable job version to auto revert to"
-        )));
-        assert!(!is_rolled_back(&with(
-            true,
-            "Deployment marked as failed - not rolling back to stable job version 3 as current job has same specification"
-        )));
-        assert!(!is_rolled_back(&with(false, "Failed due to progress deadline")));
+    fn the_summary_has_the_description() {
+        let status_description = "Failed due to progress deadline - rolling back to job version 3".to_owned();
+        let rolled = Deployment { status: DeploymentStatus::Failed, status_description, ..deployment() };
         assert_eq!(
             summary(&rolled, SHORT),
             "Deployment \"1a2b3c4d\" finished with status \"failed\" (Failed due to progress deadline - rolling back to job \

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 
 use orch_failure::ErrorChain;
 use orch_model::AllocId;
+use orch_model::error_code::ErrorCode;
 use orch_node_api::{Error, Kind};
 use rustix::io::Errno;
 use tokio::task::JoinError;
@@ -115,7 +116,11 @@ impl RequestError {
             | Self::InvalidSignal(_)
             | Self::Metadata(_)
             | Self::Task(TaskRequestError::NoSchedule(_))
-            | Self::Driver(orch_driver::Error::InvalidConfig { .. } | orch_driver::Error::StartFailed { .. })
+            | Self::Driver(
+                orch_driver::Error::InvalidConfig { .. }
+                | orch_driver::Error::StartFailed { .. }
+                | orch_driver::Error::PullFailed { .. },
+            )
             | Self::HostVolume(
                 HostVolumeError::InvalidId(_)
                 | HostVolumeError::Files(orch_volumes::Error::Invalid(_) | orch_volumes::Error::Failed(_))
@@ -152,6 +157,7 @@ impl From<RequestError> for Error {
         match error {
             RequestError::Tunnel(TunnelError::OutcomeUnknown(_)) => Self::outcome_unknown(message),
             RequestError::NoSuchFile(_) => Self::no_such_file(message),
+            RequestError::NoSession => Self::new(Kind::Unavailable, message).with_code(ErrorCode::NoServer),
             error => Self::new(error.kind(), message),
         }
     }

@@ -53,11 +53,11 @@ pub fn permit_fetch(state: &State, cluster: Cluster<'_>, app: &App) -> Result<()
 }
 
 pub(crate) fn invalid(message: impl Into<String>) -> Rejection {
-    Rejection { kind: RejectionKind::Invalid, message: message.into() }
+    Rejection::new(RejectionKind::Invalid, message)
 }
 
 fn forbidden(message: String) -> Rejection {
-    Rejection { kind: RejectionKind::Forbidden, message }
+    Rejection::new(RejectionKind::Forbidden, message)
 }
 
 impl<'a> Rights<'a> {

@@ -124,7 +124,7 @@ pub fn submit(
 }
 
 fn conflict(message: String) -> Rejection {
-    Rejection { kind: RejectionKind::Conflict, message }
+    Rejection::new(RejectionKind::Conflict, message)
 }
 
 fn assume(state: &State, command: &SubmitApp) -> Result<State, Rejection> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use orch_model::error_code::ErrorCode;
 use orch_model::job::Constraint;
 use orch_model::seed::Seed;
 use orch_model::{HostVolume, MebiBytes, Node, NodeId};
@@ -41,6 +42,22 @@ impl<'a> VolumeRequirements<'a> {
 pub struct NoSuitableNode {
     nodes: u32,
     reasons: BTreeMap<String, u32>,
+    is_constrained: bool,
+}
+
+const NAME_TAKEN: &str = "a volume of that name";
+
+impl NoSuitableNode {
+    /// The code of the error.
+    pub fn code(&self) -> ErrorCode {
+        if self.reasons.contains_key(NAME_TAKEN) {
+            ErrorCode::VolumeNameTaken
+        } else if self.is_constrained {
+            ErrorCode::VolumeConstraint
+        } else {
+            ErrorCode::Invalid
+        }
+    }
 }
 
 impl fmt::Display for NoSuitableNode {
@@ -53,11 +70,12 @@ impl fmt::Display for NoSuitableNode {
 /// Chooses the feasible node with the fewest dynamic volumes; `seed` breaks ties.
 pub fn volume_node(state: &State, requirements: &VolumeRequirements<'_>, seed: Seed) -> Result<NodeId, NoSuitableNode> {
     let constraints: Vec<_> = requirements.constraints.iter().map(CompiledConstraint::new).collect();
-    let mut refusal = NoSuitableNode { nodes: 0, reasons: BTreeMap::new() };
+    let mut refusal = NoSuitableNode { nodes: 0, reasons: BTreeMap::new(), is_constrained: false };
     let mut best = None;
     for node in state.nodes().filter(|node| requirements.node.is_none_or(|wanted| wanted == node.id)) {
         refusal.nodes += 1;
         if let Some(reason) = rejection(state, requirements, &constraints, node) {
+            refusal.is_constrained |= constraints.iter().any(|constraint| constraint.text() == reason);
             *refusal.reasons.entry(reason).or_default() += 1;
             continue;
         }
@@ -89,7 +107,7 @@ fn rejection(
     let is_taken = node.described.host_volumes.contains_key(requirements.name)
         || state.host_volumes_of_node(&node.id).any(|volume| volume.name == requirements.name);
     if is_taken {
-        return Some("a volume of that name".into());
+        return Some(NAME_TAKEN.into());
     }
     let VolumeRequirements { plugin, disk, .. } = *requirements;
     let has_plugin = || node.described.attributes.contains_key(&format!("plugins.host_volume.{plugin}.version"));

@@ -142,7 +142,7 @@ mod tests {
     fn after_a_lost_attempt_only_the_rejection_of_a_proposal_with_an_id_says_that_nothing_has_changed() {
         let id = Some(ProposalId { after: StateIndex(1), nonce: 1 });
         let is_unknown = |error, id| matches!(after_lost_attempt(error, id), ConsensusError::OutcomeUnknown);
-        let rejection = Rejection { kind: RejectionKind::Conflict, message: "the lock is not held".into() };
+        let rejection = Rejection::new(RejectionKind::Conflict, "the lock is not held");
         assert!(is_unknown(ConsensusError::Rejected(rejection.clone()), None));
         assert!(!is_unknown(ConsensusError::Rejected(rejection), id));
         assert!(is_unknown(ConsensusError::Busy("full".into()), id));

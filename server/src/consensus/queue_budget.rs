@@ -46,7 +46,7 @@ pub(super) fn check(state: &State, command: &Command, memory: u64) -> Result<(),
 
 fn too_many(cause: &str, remedy: &str) -> Rejection {
     let message = format!("the queue is full: {cause}; retry later, or make room with {remedy}");
-    Rejection { kind: RejectionKind::TooMany, message }
+    Rejection::new(RejectionKind::TooMany, message)
 }
 
 fn new_work<'c>(state: &State, command: &'c Command) -> Option<NewWork<'c>> {

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use orch_http::control::{Forwarding, Prerequisite};
 use orch_http::{Kind, Request, Response};
 use orch_model::{NodeId, RaftId};
-use orch_node_api::calls::{NO_PATH_TO_NODE, NodeTransport};
+use orch_node_api::calls::NodeTransport;
 use orch_proto::v1::peers_client::PeersClient;
 
 use super::{HttpResult, ServerControlPlane};
@@ -35,7 +35,7 @@ impl Forwarding for ServerControlPlane {
 #[async_trait]
 impl NodeTransport for ServerControlPlane {
     async fn node_http(&self, node: NodeId, request: Request) -> HttpResult<Response> {
-        let no_path = || orch_http::Error::not_found(NO_PATH_TO_NODE);
+        let no_path = || orch_http::Error::no_path_to_node("");
         if let Some(session) = self.sessions.get(&node) {
             let connection = self.sessions.open_stream(&session).await.ok_or_else(no_path)?;
             return http_tunnel::send(connection, request).await.map_err(|error| {
@@ -44,8 +44,7 @@ impl NodeTransport for ServerControlPlane {
         }
         let state = self.node.store().snapshot();
         let holder = state.node(&node).map(|node| node.session.server);
-        let holder =
-            holder.ok_or_else(|| orch_http::Error::not_found(format!("{NO_PATH_TO_NODE}: Unknown node {node}")))?;
+        let holder = holder.ok_or_else(|| orch_http::Error::no_path_to_node(&format!(": Unknown node {node}")))?;
         let server = self
             .find_member(|status| status.id == holder)
             .filter(|status| status.id != RaftId(0) && status.member.rpc_addr != self.config.rpc_advertise)

@@ -223,8 +223,8 @@ fn resolve(state: &State, request: PutHostVolume) -> HttpResult<HostVolume> {
     if !volume.host_path.is_empty() {
         (requirements.plugin, requirements.disk) = ("", MebiBytes(0));
     }
-    let chosen =
-        volume_node(state, &requirements, Seed::new(random_seed())).map_err(|why| Error::invalid(why.to_string()))?;
+    let chosen = volume_node(state, &requirements, Seed::new(random_seed()))
+        .map_err(|why| Error::invalid(why.to_string()).with_code(why.code()))?;
     let pool = state.node(&chosen).map(|node| node.described.node_pool.clone()).unwrap_or_default();
     Ok(HostVolume { node_id: chosen, node_pool: pool, ..volume })
 }

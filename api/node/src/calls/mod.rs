@@ -17,16 +17,12 @@ use crate::{Body, Request, Response};
 /// Marks requests that a server has forwarded, which prevents forwarding loops.
 pub const FORWARDED: HeaderName = HeaderName::from_static("x-orch-forwarded");
 
-/// Nomad's message for a node without a session. A server that has forwarded a request answers with it and status 404, so
-/// only the text tells it from a route that the node does not know.
-pub const NO_PATH_TO_NODE: &str = "No path to node";
-
 /// Carries requests from a server to nodes.
 #[async_trait]
 pub trait NodeTransport: Send + Sync {
     /// Forwards a request to a node's agent, through the server that has the session with the node.
     ///
-    /// Bodies are streamed. Errors: `NotFound` ([`NO_PATH_TO_NODE`]) if the node has no session.
+    /// Bodies are streamed. Errors: [`Error::no_path_to_node`] if the node has no session.
     async fn node_http(&self, node: NodeId, request: Request) -> Result<Response, Error>;
 }
 

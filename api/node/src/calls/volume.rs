@@ -1,9 +1,10 @@
 //! Requests of servers to the node of a host volume, whose bodies are streamed.
 
 use http::{Method, StatusCode};
+use orch_api::client::{ErrorCode, ErrorMessage};
 use orch_model::{HostVolume, HostVolumeId, NodeId, StateIndex};
 
-use super::{NO_PATH_TO_NODE, NodeTransport, json_body};
+use super::{NodeTransport, json_body};
 use crate::error::{Error, Kind};
 use crate::local::{CopyRound, HostVolumeInfo, HostVolumeReport, HostVolumeRequest};
 use crate::{Body, read_body, volume_definition};
@@ -72,24 +73,23 @@ impl VolumeOnNode<'_> {
         let silent =
             |why: &str| Error::new(Kind::Unavailable, format!("node {} does not respond: {why}", node.short()));
         let response = nodes.node_http(node, request).await.map_err(|error| silent(&error.to_string()))?;
-        let status = response.status();
-        let body = response.into_body();
+        let (http::response::Parts { status, headers, .. }, body) = response.into_parts();
         if status.is_success() {
             return Ok(body);
         }
         let text = read_body(body, MAX_ANSWER_BYTES).await.map_err(|error| silent(&error.to_string()))?;
-        let text = String::from_utf8_lossy(&text);
+        let text = ErrorMessage::of_response(status, &headers, &text);
         let kind = match status {
             StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => Kind::Invalid,
             StatusCode::CONFLICT => Kind::Conflict,
             StatusCode::NOT_IMPLEMENTED => Kind::NotImplemented,
-            StatusCode::NOT_FOUND if text.contains(NO_PATH_TO_NODE) => return Err(silent(text.trim())),
+            StatusCode::NOT_FOUND if text.code == ErrorCode::NoPathToNode => return Err(silent(&text)),
             StatusCode::NOT_FOUND => {
                 let message = format!("node {} does not know this request: run a newer orch on it", node.short());
                 return Err(Error::new(Kind::NotImplemented, message));
             }
             _ => Kind::Unavailable,
         };
-        Err(Error::new(kind, text.trim()))
+        Err(Error::new(kind, text.text))
     }
 }

@@ -102,7 +102,9 @@ pub(super) fn refusal(error: Error) -> anyhow::Error {
         Error::Status { .. } if kind == ErrorKind::NotFound => anyhow!(
             "the servers are too old for this command: upgrade them first (`orch server members` lists their versions)"
         ),
-        Error::Status { message, .. } if [ErrorKind::Conflict, ErrorKind::Invalid].contains(&kind) => anyhow!(message),
+        Error::Status { message, .. } if [ErrorKind::Conflict, ErrorKind::Invalid].contains(&kind) => {
+            anyhow!(message.text)
+        }
         error => error.into(),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use orch_api::client::{Error, QueryOptions};
+use orch_api::client::{Error, ErrorCode, QueryOptions};
 use orch_api::{HostVolume, HostVolumeStub};
 
 use crate::context::Context;
@@ -63,7 +63,7 @@ pub(crate) async fn provide(
                 (spec.id.clone(), "Registered", client.register_csi_volume(*spec).await.map(|_| None))
             }
         };
-        let is_taken = written.as_ref().is_err_and(|error| error.to_string().contains("a volume of that name"));
+        let is_taken = written.as_ref().is_err_and(|error| error.code() == ErrorCode::VolumeNameTaken);
         let advice = if is_taken { ", whose name another namespace has on the node: choose another name" } else { "" };
         let written = written.with_context(|| format!("cannot provide the volume {name:?}{advice}"))?;
         report(&name, action);
@@ -77,12 +77,8 @@ async fn create(context: &Context, mut spec: HostVolume, beside: Option<&String>
     if let Some(node) = beside {
         spec.node_id.clone_from(node);
     }
-    let is_excluded = |error: &Error| {
-        let message = error.to_string();
-        message.contains("no node can hold") && spec.constraints.iter().any(|rule| message.contains(&rule.l_target))
-    };
     let created = match context.client.create_host_volume(spec.clone()).await {
-        Err(error) if beside.is_none() && is_excluded(&error) => {
+        Err(error) if beside.is_none() && error.code() == ErrorCode::VolumeConstraint => {
             context.client.create_host_volume(HostVolume { node_id: String::new(), ..spec }).await
         }
         created => created,

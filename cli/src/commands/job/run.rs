@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use orch_api::client::Error;
+use orch_api::client::{Error, ErrorCode};
 use orch_api::job::JobRegisterRequest;
 
 use super::file::{JobFileArgs, print_doubts};
@@ -68,8 +68,8 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
         if args.check_index.is_some() { retry::write(register).await } else { retry::idempotent_write(register).await };
     let response = match registered.inspect_err(|_| print_doubts(&read.doubts)) {
         Ok(response) => response,
-        Err(Error::Status { message, .. }) if args.check_index.is_some() && message.contains("job modify index") => {
-            terminal::err(&message);
+        Err(Error::Status { message, .. }) if args.check_index.is_some() && message.code == ErrorCode::Conflict => {
+            terminal::err(&message.text);
             terminal::err("Job not updated");
             return Ok(FAILURE);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use orch_api::client::{DeregisterOptions, QueryOptions};
+use orch_api::client::{DeregisterOptions, ErrorCode, QueryOptions};
 use orch_api::job::JobRegisterRequest;
 use orch_api::mesh::DestinationIntentions;
 use orch_kube::{Kind, ObjectId, POLICY_NOTE, Phase, variable_path};
@@ -176,7 +176,7 @@ async fn take_step(context: &Context, step: JobStep, entries: &mut Entries) -> a
         _ if rolls_out_after.is_some() => None,
         Action::Retry => match context.client.retry_job(&job).await {
             // A later version has needed no deployment.
-            Err(error) if error.to_string().contains("has no failed") => None,
+            Err(error) if error.code() == ErrorCode::NothingToRetry => None,
             retried => {
                 terminal::line(format!("Job {job} has failed, and is tried again"));
                 Some(Start::Evaluation(retried.with_context(|| format!("cannot retry the job {job:?}"))?.eval_id))

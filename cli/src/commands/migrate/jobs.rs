@@ -111,14 +111,15 @@ impl Migration<'_> {
         notes.extend(response.warnings.lines().filter_map(|line| line.strip_prefix("* ")).map(str::to_owned));
         let mut refusals = response.validation_errors;
         // A dry run has not created the namespace and the pool, so the agent does not find them.
+        // Each refusal begins with the path of its field.
         let is_planned =
             |kind, name: &str| self.args.dry_run && self.report.outcome(kind, name) == Some(Outcome::Copied);
         if is_planned(Kind::Namespace, &namespace.name) {
-            refusals.retain(|refusal| !refusal.contains("is in nonexistent namespace"));
+            refusals.retain(|refusal| !refusal.starts_with("namespace:"));
             refusals.extend(namespace.to_model().iter().flat_map(|namespace| namespace.refusals(job)));
         }
         if is_planned(Kind::NodePool, &job.node_pool) {
-            refusals.retain(|refusal| !refusal.contains("is in nonexistent node pool"));
+            refusals.retain(|refusal| !refusal.starts_with("node_pool:"));
         }
         Ok(refusals)
     }

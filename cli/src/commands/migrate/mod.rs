@@ -10,7 +10,7 @@ mod source;
 
 use anyhow::{Context as _, ensure};
 use http::Method;
-use orch_api::client::Error;
+use orch_api::client::{Error, ErrorCode};
 use orch_api::{Client, QueryOptions};
 
 use crate::context::{Context, GeneralOptions};
@@ -76,7 +76,7 @@ async fn ensure_is_orch(anonymous: &Client) -> anyhow::Result<()> {
 }
 
 fn is_acl_disabled(error: &Error) -> bool {
-    matches!(error, Error::Status { message, .. } if message.contains("ACL support disabled"))
+    error.code() == ErrorCode::AclDisabled
 }
 
 impl Migration<'_> {

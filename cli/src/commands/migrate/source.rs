@@ -209,8 +209,7 @@ impl Source {
     pub(super) async fn json(&self, namespace: &str, path: &str) -> Result<Value, SourceError> {
         let response = self.0.in_namespace(namespace).raw(Method::GET, path, None).await?;
         if !response.status.is_success() {
-            let message = String::from_utf8_lossy(&response.body).trim().to_owned();
-            return Err(Error::Status { status: response.status, message }.into());
+            return Err(Error::status(response.status, &response.headers, &response.body).into());
         }
         serde_json::from_slice(&response.body).map_err(|_| SourceError::Malformed("the response is not JSON"))
     }

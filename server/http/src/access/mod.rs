@@ -15,6 +15,7 @@ use std::fmt;
 use orch_acl::{
     Acl, Capability as _, Level, NamespaceCapability, NodePoolCapability, OperatorCapability, VariableCapability,
 };
+use orch_model::error_code::ErrorCode;
 use orch_model::region::RegionDescription;
 use orch_model::{Namespace, NodeId};
 use orch_state::Command;
@@ -251,13 +252,22 @@ pub(crate) fn permit_region(acl: &Acl, region: &RegionDescription) -> Result<(),
 
 /// The error for a request that is not authorised. Clients match on the text.
 pub(crate) fn denied() -> Error {
-    Error::new(Kind::Forbidden, "Permission denied")
+    Error::new(Kind::Forbidden, "Permission denied").with_code(ErrorCode::PermissionDenied)
 }
 
 /// Like [`denied`]. A caller with a valid token also learns what it lacks, which depends only on the route.
 pub(crate) fn lacking(access: Access, caller: &Caller) -> Error {
-    if !caller.has_token() || matches!(access, Access::Agents | Access::Task | Access::NodeSecret) {
+    if matches!(access, Access::Agents | Access::Task | Access::NodeSecret) {
         return denied();
     }
-    Error::new(Kind::Forbidden, format!("Permission denied: the token lacks {access}"))
+    lacking_right(&access, caller)
+}
+
+/// Like [`lacking`], for a right that no route can require.
+pub(crate) fn lacking_right(right: &dyn fmt::Display, caller: &Caller) -> Error {
+    if !caller.has_token() {
+        return denied();
+    }
+    Error::new(Kind::Forbidden, format!("Permission denied: the token lacks {right}"))
+        .with_code(ErrorCode::PermissionDenied)
 }

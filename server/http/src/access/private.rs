@@ -11,6 +11,7 @@ use orch_acl::{Acl, Policy};
 use orch_identity::looks_like_token;
 use orch_model::NodeId;
 use orch_model::acl::{OWNER, SecretHash};
+use orch_model::error_code::ErrorCode;
 use orch_model::ids::Secret;
 use orch_model::node::secret::hash_of_stored;
 use orch_node_api::token_of;
@@ -74,11 +75,11 @@ quota {
 pub(super) static TASK_ACL: LazyLock<Arc<Acl>> =
     LazyLock::new(|| Arc::new(Acl::new(&[Policy::parse("task", TASK_POLICY).expect("the policy is valid")])));
 
-/// The refusal of everyone but the owner. Clients match on its first words.
+/// The refusal of everyone but the owner.
 pub(crate) fn only_for_owner() -> Error {
     let message = "Permission denied: this cluster is private. On a server, run orch with sudo, or as a member of the group \
                    `orch`. Elsewhere, set ORCH_TOKEN (the header X-Nomad-Token) to what `sudo orch operator owner-token` prints there";
-    Error::new(Kind::Forbidden, message)
+    Error::new(Kind::Forbidden, message).with_code(ErrorCode::NeedsOwner)
 }
 
 /// The secrets of this agent's node.

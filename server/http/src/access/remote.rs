@@ -8,7 +8,9 @@ use http::header;
 use http_body_util::BodyExt as _;
 use orch_acl::{Acl, Policy, Workload};
 use orch_api::acl::CallerPermissions;
+use orch_api::client::ErrorMessage;
 use orch_model::Timestamp;
+use orch_model::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -104,7 +106,7 @@ fn local_reader(local: &dyn LocalNode, credentials: &Credentials, unanswered: Er
     let Ok((token, path)) = local.local_token() else { return Err(unanswered) };
     if *credentials != Credentials::Token(hash_of(token.reveal())) {
         let advice = format!("{unanswered}; until a server can check tokens, use the one in {}", path.display());
-        return Err(Error::new(unanswered.kind(), advice));
+        return Err(Error::new(unanswered.kind(), advice).with_code(ErrorCode::NeedsLocalToken));
     }
     let policy = Policy::parse("local", LOCAL_POLICY).map_err(|error| Error::internal(error.to_string()))?;
     Ok(Caller::anonymous(Arc::new(Acl::new(&[policy]))))
@@ -125,11 +127,12 @@ async fn ask(local: &dyn LocalNode, secret: &str) -> Result<(CallerPermissions, 
     Attribution::request(request.headers_mut());
     let mut response = local.tunnel(request).await?;
     let attribution = Attribution::take(response.headers_mut());
-    let status = response.status();
+    let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
     let unavailable = |error: String| Error::new(Kind::Unavailable, error);
     let body = response.into_body().collect().await.map_err(|error| unavailable(error.to_string()))?.to_bytes();
     if status == http::StatusCode::FORBIDDEN {
-        return Err(Error::new(Kind::Forbidden, String::from_utf8_lossy(&body).trim()));
+        let refusal = ErrorMessage::of_response(status, &headers, &body);
+        return Err(Error::new(Kind::Forbidden, refusal.text).with_code(refusal.code));
     }
     if !status.is_success() {
         return Err(unavailable(format!("a server cannot say what this token permits: {status}")));

@@ -10,6 +10,7 @@ use orch_admission::task_variables::{acl_of_task, policies_of};
 use orch_identity::looks_like_token;
 use orch_model::NodeId;
 use orch_model::acl::{ANONYMOUS, AclPolicy, AclTokenKind, OWNER, SecretHash};
+use orch_model::error_code::ErrorCode;
 use orch_model::ids::Secret;
 use orch_model::node::secret::hash_of_stored;
 use orch_node_api::{AccessMode, token_of};
@@ -19,8 +20,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::caller::{Caller, TokenIdentity};
-use super::private::TASK_ACL;
-use super::private::{FROM_PORT, NodeSecrets};
+use super::private::{FROM_PORT, NodeSecrets, TASK_ACL};
 use super::remote::RemoteCallers;
 use super::workload::TaskIdentity;
 use super::{Access, denied};
@@ -82,7 +82,7 @@ impl Credentials {
         if looks_like_token(secret) {
             return Ok(Self::Identity(Secret::new(secret.to_owned())));
         }
-        let invalid = || Error::new(Kind::Forbidden, "ACL token is invalid");
+        let invalid = || Error::new(Kind::Forbidden, "ACL token is invalid").with_code(ErrorCode::InvalidToken);
         let hash = hash_of(&Uuid::try_parse(secret).map_err(|_| invalid())?.to_string());
         match headers.get(NODE) {
             None => Ok(Self::Token(hash)),
@@ -203,7 +203,7 @@ impl Resolver {
                 self.merged(&anonymous).map(Caller::anonymous)
             }
             Credentials::Token(hash) => {
-                let forbidden = |message: &str| Error::new(Kind::Forbidden, message);
+                let forbidden = |message: &str| Error::new(Kind::Forbidden, message).with_code(ErrorCode::InvalidToken);
                 // The owner's token ends with `acl.enabled`, before the leader has deleted it.
                 let token = state.acl_token_with_secret(hash).filter(|token| token.accessor != OWNER);
                 let token = token.ok_or_else(|| forbidden("ACL token not found"))?;

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use orch_acl::Acl;
+use orch_acl::{Acl, NamespaceCapability};
 use orch_model::{Namespace, StateIndex};
 use orch_oidc::Providers;
-use orch_state::Command;
-use orch_state::JobRow;
+use orch_state::{Command, JobRow};
 use orch_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -29,7 +28,7 @@ pub(crate) mod unsent;
 pub(crate) mod write;
 
 use self::contract::{Contract, Shape};
-use crate::access::{Access, Caller, Lease, Resolver, Target, lacking};
+use crate::access::{Access, Caller, Lease, Resolver, Target, lacking, lacking_right};
 use crate::agent::Agent;
 use crate::caches::mesh_survey::MeshSurvey;
 use crate::caches::row_texts::RowTexts;
@@ -140,6 +139,25 @@ impl Call {
     /// Fails unless the caller has what the route requires in `namespace`, too, which a body or a record names.
     pub(crate) fn permit(&self, namespace: &Namespace) -> Result<(), Error> {
         self.permit_target(&Target::in_namespace(namespace))
+    }
+
+    /// Fails unless the caller has any one of these capabilities in `namespace`, beyond what the route requires.
+    pub(crate) fn require(&self, namespace: &str, any: &'static [NamespaceCapability]) -> Result<(), Error> {
+        if self.acl().allows(namespace, any) { Ok(()) } else { Err(self.lacks(Access::Namespace(any))) }
+    }
+
+    /// Fails unless the caller may mount the host volume `name`.
+    pub(crate) fn require_mount(&self, name: &str, is_read_only: bool) -> Result<(), Error> {
+        if self.acl().allows_host_volume(name, is_read_only) {
+            return Ok(());
+        }
+        let right = if is_read_only { "host_volume:mount-readonly" } else { "host_volume:mount-readwrite" };
+        Err(lacking_right(&right, &self.caller()))
+    }
+
+    /// The error for a caller without `access`.
+    pub(crate) fn lacks(&self, access: Access) -> Error {
+        lacking(access, &self.caller())
     }
 
     /// Fails unless the caller has what the route requires in some namespace. The handler must check each item.

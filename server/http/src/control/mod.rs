@@ -86,7 +86,11 @@ pub fn rejected(rejection: &Rejection) -> Error {
         RejectionKind::Forbidden => Kind::Forbidden,
         RejectionKind::TooMany => Kind::TooMany,
     };
-    Error::new(kind, rejection.message.clone())
+    let error = Error::new(kind, rejection.message.clone());
+    match rejection.code {
+        Some(code) => error.with_code(code),
+        None => error,
+    }
 }
 
 /// The servers of a region, as any of them sees it.

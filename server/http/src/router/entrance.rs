@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::{Extension, Router};
+use orch_model::error_code::ErrorCode;
 use orch_node_api::{AccessMode, token_of};
 
 use super::audit::RemoteAddress;
@@ -83,7 +84,6 @@ pub(super) fn check(agent: &Agent, request: &Request, path: &str, access: Option
     Ok(())
 }
 
-/// Clients match on "speaks HTTPS".
 fn needs_https(mode: AccessMode) -> Error {
     let token = if mode == AccessMode::Private {
         ", and ORCH_TOKEN to what `sudo orch operator owner-token` prints there"
@@ -95,5 +95,5 @@ fn needs_https(mode: AccessMode) -> Error {
          ORCH_CACERT to a file with what `sudo orch tls ca show` prints on a server{token}",
         mode.as_str()
     );
-    Error::new(Kind::Forbidden, message)
+    Error::new(Kind::Forbidden, message).with_code(ErrorCode::NeedsHttps)
 }

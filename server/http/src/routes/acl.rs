@@ -8,6 +8,7 @@ use orch_admission::task_variables::policies_of;
 use orch_api::Blob;
 use orch_api::acl::{AclPolicy, AclPolicyListStub, CallerPermissions, CallerTask, PolicyText};
 use orch_model::acl::{ANONYMOUS, AclPolicy as StoredPolicy};
+use orch_model::error_code::ErrorCode;
 use orch_state::{Command, State, commands};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
@@ -59,7 +60,11 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// Fails while access control is off.
 pub(crate) fn must_be_enabled(call: &Call) -> Result<(), Error> {
-    if call.agent.is_secured() { Ok(()) } else { Err(Error::invalid("ACL support disabled")) }
+    if call.agent.is_secured() {
+        Ok(())
+    } else {
+        Err(Error::invalid("ACL support disabled").with_code(ErrorCode::AclDisabled))
+    }
 }
 
 /// Fails while requests need no token. In a private cluster, the owner's token can be read and handed to a browser.

@@ -16,7 +16,7 @@ use super::acl::{change, hash, must_be_enabled, must_check_tokens};
 use super::certificates::certified_agents;
 use super::job_policies::{self, JobPolicies};
 use crate::Response;
-use crate::access::{denied, hash_of};
+use crate::access::hash_of;
 use crate::call::{Call, query};
 use crate::clock::{now, token_time};
 use crate::control::{AclBootstrapFiles, Consistency, ControlPlane, Scope, Table, View};
@@ -167,7 +167,7 @@ async fn read_token(call: Call, id: String) -> Result<Response, Error> {
 /// Fails unless the token is the caller's, or the caller may do everything.
 fn must_own(call: &Call, accessor: Option<AclTokenId>) -> Result<(), Error> {
     let is_own = accessor.is_some() && accessor == call.caller().accessor();
-    if is_own || call.acl().is_management() { Ok(()) } else { Err(denied()) }
+    if is_own || call.acl().is_management() { Ok(()) } else { Err(call.lacks(Access::Management)) }
 }
 
 async fn read(call: &Call, accessor: Option<AclTokenId>) -> Result<Response, Error> {

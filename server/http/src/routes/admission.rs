@@ -4,6 +4,7 @@ use orch_acl::Workload;
 use orch_admission::{AdmittedJob, Denial, Inputs, Permissions, Refusal, TaskAcl};
 use orch_model::Job;
 use orch_model::admission::{FieldError, FieldPath, Report};
+use orch_model::error_code::ErrorCode;
 use orch_state::State;
 
 use crate::access::denied;
@@ -97,5 +98,7 @@ fn with_inputs<T>(call: &Call, state: &State, run: impl FnOnce(&Inputs<'_>) -> T
 }
 
 fn forbidden(denial: Denial) -> Error {
-    denial.hint.map_or_else(denied, |hint| Error::new(Kind::Forbidden, format!("Permission denied: {hint}")))
+    denial.hint.map_or_else(denied, |hint| {
+        Error::new(Kind::Forbidden, format!("Permission denied: {hint}")).with_code(ErrorCode::PermissionDenied)
+    })
 }

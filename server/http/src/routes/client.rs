@@ -14,7 +14,6 @@ use orch_api::{AllocResourceUsage, HostStats, NodeMetadata};
 use orch_model::AllocId;
 use orch_model::allocation::ScheduleOverride;
 use orch_model::node::NodeStatus;
-use orch_node_api::calls::NO_PATH_TO_NODE;
 use orch_state::State;
 
 use super::allocations::{self, LIFECYCLE};
@@ -255,7 +254,7 @@ async fn snapshot(mut call: Call, id: String) -> Result<Response, Error> {
 fn unreachable_disk(state: &State, alloc: AllocId, error: Error) -> Error {
     match state.alloc(&alloc).and_then(|alloc| state.node(&alloc.node_id)).map(|node| node.status) {
         Some(NodeStatus::Ready | NodeStatus::Initializing) => Error::new(Kind::Unavailable, error.to_string()),
-        Some(NodeStatus::Disconnected | NodeStatus::Down) => Error::not_found(NO_PATH_TO_NODE),
+        Some(NodeStatus::Disconnected | NodeStatus::Down) => Error::no_path_to_node(""),
         None => error,
     }
 }

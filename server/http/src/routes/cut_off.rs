@@ -13,6 +13,7 @@ use orch_api::{
     AllocListStub, Allocation as AllocationShape, Deployment, Evaluation, JobListStub, JobSummary, Node as NodeShape,
 };
 use orch_model::allocation::ClientStatus;
+use orch_model::error_code::ErrorCode;
 use orch_model::job::JobStatus;
 use orch_model::node::{Node, NodeStatus};
 use orch_model::{Allocation, Job, JobKey, StateIndex};
@@ -131,7 +132,7 @@ fn own_node(call: &Call) -> Result<&dyn LocalNode, Error> {
 /// Not 404: the object may well exist in the cluster.
 fn unknown(kind: &str) -> Error {
     let message = format!("this client has no connection to a server, and knows only what it runs: not this {kind}");
-    Error::new(Kind::Unavailable, message)
+    Error::new(Kind::Unavailable, message).with_code(ErrorCode::NoServer)
 }
 
 fn answer<T: Serialize>(call: &Call, value: &T, next_token: Option<String>) -> Result<Response, Error> {

@@ -14,7 +14,6 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::jobs;
-use crate::access::denied;
 use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::{Error, Kind};
@@ -115,8 +114,10 @@ async fn permit_task(call: &Call, id: AllocId, task: &str) -> Result<(), Error> 
         }
         (None, None) => return Ok(()),
     };
-    let is_permitted = call.acl().allows(alloc.job.namespace.as_str(), &[Capability::AllocNodeExec]);
-    if is_on_node(&alloc, task, &node) && !is_permitted { Err(denied()) } else { Ok(()) }
+    if is_on_node(&alloc, task, &node) {
+        call.require(alloc.job.namespace.as_str(), &[Capability::AllocNodeExec])?;
+    }
+    Ok(())
 }
 
 fn is_on_node(alloc: &Allocation, task: &str, node: &NodeDescription) -> bool {

@@ -13,7 +13,6 @@ use orch_state::{Command, commands};
 
 use super::{admission, allocations, deployments, evaluations, jobs};
 use crate::Response;
-use crate::access::denied;
 use crate::call::write::new_eval_id;
 use crate::call::{Call, query};
 use crate::clock::now;
@@ -91,8 +90,8 @@ async fn deregister(mut call: Call, id: String) -> Result<Response, Error> {
     let purge = call.params.flag("purge")?.unwrap_or(false);
     let namespace = call.params.namespace();
     // `deregister-job` only permits to stop jobs.
-    if purge && !call.acl().allows(namespace.as_str(), &[Capability::SubmitJob, Capability::PurgeJob]) {
-        return Err(denied());
+    if purge {
+        call.require(namespace.as_str(), &[Capability::SubmitJob, Capability::PurgeJob])?;
     }
     let command = commands::DeregisterJob {
         job: jobs::key(&call, &id),

@@ -14,7 +14,6 @@ use uuid::Uuid;
 
 use super::{admission, jobs};
 use crate::Response;
-use crate::access::denied;
 use crate::call::write::new_eval_id;
 use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
@@ -166,8 +165,8 @@ async fn apply(mut call: Call) -> Result<Response, Error> {
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let applied = by_job(&call, &view, &request.apply)?;
     let dismissed = by_job(&call, &view, &request.dismiss)?;
-    if !applied.keys().all(|job| call.acl().allows(job.namespace.as_str(), &[Capability::SubmitJob])) {
-        return Err(denied());
+    for job in applied.keys() {
+        call.require(job.namespace.as_str(), &[Capability::SubmitJob])?;
     }
     let mut response = RecommendationApplyResponse::default();
     let mut index = view.last_index();

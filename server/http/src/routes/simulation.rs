@@ -11,7 +11,6 @@ use orch_state::State;
 
 use super::admission;
 use crate::Response;
-use crate::access::denied;
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
@@ -107,9 +106,7 @@ async fn admit(call: &Call, job: Arc<Job>) -> Result<Job, Error> {
     if job.namespace.is_empty() {
         job.namespace = call.params.namespace();
     }
-    if !call.acl().allows(job.namespace.as_str(), &[Capability::SubmitJob, Capability::PlanJob]) {
-        return Err(denied());
-    }
+    call.require(job.namespace.as_str(), &[Capability::SubmitJob, Capability::PlanJob])?;
     admission::dry_run(call, &mut job).await?;
     if job.is_template() {
         let remedy = "simulate it without its `periodic` or `parameterized` block";

@@ -4,7 +4,6 @@ use orch_api::usage::{NodeUsageReport, TrafficRow, UsageRow};
 use orch_model::{AllocId, Namespace};
 
 use crate::Response;
-use crate::access::denied;
 use crate::caches::usage_survey::{NODE_PATH, Survey, Used};
 use crate::call::Call;
 use crate::error::Error;
@@ -47,7 +46,7 @@ async fn usage(call: Call) -> Result<Response, Error> {
         "" | "job" => by_job,
         "allocation" => by_alloc,
         "node" if call.acl().allows_node(Level::Read) => by_node,
-        "node" => return Err(denied()),
+        "node" => return Err(call.lacks(Access::Node(Level::Read))),
         other => return Err(Error::invalid(format!("Invalid by {other:?}: use job, node or allocation"))),
     };
     let survey = call.usage.current(call.agent.control()?).await?;

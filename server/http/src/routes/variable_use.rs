@@ -6,7 +6,6 @@ use orch_api::variable::{VariablePolicy, VariableTask, VariableUse};
 use orch_state::State;
 
 use crate::Response;
-use crate::access::denied;
 use crate::call::{Call, query};
 use crate::control::{Scope, Table};
 use crate::error::Error;
@@ -40,7 +39,7 @@ async fn users(call: Call) -> Result<Response, Error> {
     query::object(&call, &[Scope::Table(Table::Jobs)], |view| {
         let acl = call.acl();
         if !acl.allows_variable(namespace, path, VariableCapability::List) {
-            return Err(denied());
+            return Err(call.lacks(Access::Variable(VariableCapability::List)));
         }
         let mut tasks = tasks(&call, view, namespace, path);
         tasks.sort_by_key(|task| !task.reads);

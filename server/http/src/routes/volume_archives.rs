@@ -11,7 +11,6 @@ use orch_model::HostVolume;
 use orch_node_api::calls::volume::VolumeOnNode;
 
 use super::volumes::{current, on_node};
-use crate::access::denied;
 use crate::call::Call;
 use crate::error::{Error, Kind};
 use crate::forward::Routed;
@@ -59,9 +58,9 @@ pub(crate) fn routes_between_agents() -> Vec<Route> {
 async fn export(call: Call, id: String) -> Result<Response, Error> {
     let volume = current(&call, &id).await?;
     let in_use = in_use(&call)?;
-    let may_pause = || call.acl().allows(volume.namespace.as_str(), &[Capability::AllocLifecycle]);
-    if !call.acl().allows_host_volume(&volume.name, true) || in_use == InUse::Pause && !may_pause() {
-        return Err(denied());
+    call.require_mount(&volume.name, true)?;
+    if in_use == InUse::Pause {
+        call.require(volume.namespace.as_str(), &[Capability::AllocLifecycle])?;
     }
     let query = format!("in_use={}", in_use.as_str());
     Ok(typed("application/zstd", ask(&call, &volume, Method::GET, &query, Body::empty()).await?))
@@ -70,9 +69,7 @@ async fn export(call: Call, id: String) -> Result<Response, Error> {
 async fn import(mut call: Call, id: String) -> Result<Response, Error> {
     let archive = Body::from_stream(streamed_body(&mut call));
     let volume = current(&call, &id).await?;
-    if !call.acl().allows_host_volume(&volume.name, false) {
-        return Err(denied());
-    }
+    call.require_mount(&volume.name, false)?;
     if volume.mobility.moving.is_some() {
         return Err(Error::new(Kind::Conflict, format!("volume {} is moving: import afterwards", volume.name)));
     }

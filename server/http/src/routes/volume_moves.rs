@@ -62,11 +62,10 @@ async fn begin(mut call: Call, id: String) -> Result<Response, Error> {
         return Err(Error::not_found("node not found"));
     }
     let volumes = companions(&view, &volume);
-    // It stops their allocations.
-    let may_stop = || call.acl().allows(volume.namespace.as_str(), &[Capability::AllocLifecycle]);
     let users = view.users_of_volumes(&volumes);
-    if !users.is_empty() && !may_stop() {
-        return Err(crate::access::denied());
+    if !users.is_empty() {
+        // It stops their allocations.
+        call.require(volume.namespace.as_str(), &[Capability::AllocLifecycle])?;
     }
     if let Some(user) = users.iter().find(|user| must_finish(user)) {
         let (name, job) = (&volume.name, user.job.id.as_str());

@@ -14,7 +14,6 @@ use orch_state::State;
 
 use super::volumes::{full, on_node};
 use crate::Response;
-use crate::access::denied;
 use crate::call::Call;
 use crate::control::{Consistency, PutHostVolume};
 use crate::error::{Error, Kind};
@@ -115,13 +114,10 @@ async fn restore(mut call: Call) -> Result<Response, Error> {
     let entry = found.entries.pop().ok_or_else(|| Error::not_found("the trash has no such entry"))?;
     let name = if request.name.is_empty() { entry.volume.name.clone() } else { request.name };
     // A restore must not open files to the caller that were closed before.
-    let is_permitted = if entry.origin == TrashEntry::STICKY_DISK {
-        call.acl().allows(&namespace, &[Capability::ReadFs])
-    } else {
-        name == entry.volume.name || call.acl().allows_host_volume(&entry.volume.name, true)
-    };
-    if !is_permitted {
-        return Err(denied());
+    if entry.origin == TrashEntry::STICKY_DISK {
+        call.require(&namespace, &[Capability::ReadFs])?;
+    } else if name != entry.volume.name {
+        call.require_mount(&entry.volume.name, true)?;
     }
     let is_stale = entry.origin != TrashEntry::DELETED;
     let definition = orch_api::HostVolume { id: id.to_string(), name, namespace, ..entry.volume };

@@ -16,7 +16,6 @@ use orch_state::{Command, commands};
 
 use super::allocations::node_name;
 use crate::Response;
-use crate::access::denied;
 use crate::call::{Call, query};
 use crate::control::{Consistency, DeleteHostVolume, PutHostVolume, Scope, Table, View};
 use crate::error::Error;
@@ -136,7 +135,7 @@ async fn list(call: Call) -> Result<Response, Error> {
     let acl = call.acl();
     let namespace = call.read()?.namespace;
     if !namespace.map_or_else(|| acl.allows_somewhere(READ), |namespace| acl.allows(namespace.as_str(), READ)) {
-        return Err(denied());
+        return Err(call.lacks(Access::Namespace(READ)));
     }
     let node = match call.params.get("node_id") {
         "" => None,

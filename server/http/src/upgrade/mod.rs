@@ -6,6 +6,7 @@ use http::{HeaderValue, Method, StatusCode, header};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use orch_api::exec::MESSAGE_BYTES;
+use orch_model::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::io::copy_bidirectional;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -152,7 +153,8 @@ impl Upgrade {
             || !requests(header::CONNECTION, "upgrade")
             || !requests(header::UPGRADE, protocol)
         {
-            return Err(Error::invalid(format!("this path speaks {protocol}: ask for an upgrade to it by HTTP/1.1")));
+            return Err(Error::invalid(format!("this path speaks {protocol}: ask for an upgrade to it by HTTP/1.1"))
+                .with_code(ErrorCode::NeedsUpgrade));
         }
         let caller = request.extensions_mut().remove::<OnUpgrade>().ok_or_else(not_upgradable)?;
         Ok(Self { protocol, accept: None, has_subprotocol: false, caller })

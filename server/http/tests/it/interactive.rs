@@ -161,7 +161,7 @@ async fn a_command_that_cannot_run_is_refused_with_the_reason() {
         assert_eq!(close(&command("missing", false)).await, missing);
 
         let refused = async |alloc: &str, options: ExecOptions| match client.exec(alloc, &options).await.unwrap_err() {
-            Error::Status { status, message } => (status.as_u16(), message),
+            Error::Status { status, message } => (status.as_u16(), message.text),
             other => panic!("{other:?}"),
         };
         let without_task = ExecOptions { task: String::new(), ..command("cat", false) };
@@ -244,7 +244,7 @@ async fn either_end_of_a_forwarded_connection_may_end_before_the_other() {
         assert_eq!(answer, "100000 bytes");
 
         let refused = async |alloc: &str, port: &str| match client.connect_port(alloc, port, "").await {
-            Err(Error::Status { status, message }) => (status.as_u16(), message),
+            Err(Error::Status { status, message }) => (status.as_u16(), message.text),
             Err(other) => panic!("{other:?}"),
             Ok(_) => panic!("connected"),
         };

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::deployment::{DeploymentReason, DeploymentStatus, Rollback};
+use orch_model::error_code::ErrorCode;
 use orch_model::evaluation::Trigger;
 use orch_model::progress::Gate;
 use orch_model::{Allocation, EvalId, Job, JobKey, JobVersionKey};
 use serde::{Deserialize, Serialize};
 
 use super::change_deployment::fail;
-use super::{Reply, requested_eval, resubmission, write_version};
+use super::{Rejection, RejectionKind, Reply, requested_eval, resubmission, write_version};
 use crate::row::{JobRow, Submitter};
 use crate::tx::Tx;
 
@@ -102,8 +103,15 @@ impl RetryJob {
         let mut failed: Vec<_> = allocs.filter(|alloc| has_failed(alloc, &row.job)).cloned().collect();
         let ended = ended_services(tx, &row.job);
         failed.extend(ended.iter().cloned());
-        if let Some(refusal) = self.refusal(tx, &row, !failed.is_empty()) {
-            return Reply::invalid(format!("job {:?} {refusal}", self.key.job_id.as_str()));
+        let id = self.key.job_id.as_str();
+        if let Some(refusal) = Self::refusal(&row) {
+            return Reply::invalid(format!("job {id:?} {refusal}"));
+        }
+        let has_skipped = row.progress.gates.values().any(|gate| gate.skip().is_some_and(|skip| skip.is_failure));
+        if failed.is_empty() && !has_skipped && tx.state.failed_deployment(&row.job).is_none() {
+            let rejection =
+                Rejection::new(RejectionKind::Invalid, format!("job {id:?} has no failed or skipped group"));
+            return Reply::Rejected(Rejection { code: Some(ErrorCode::NothingToRetry), ..rejection });
         }
         for alloc in failed {
             // The allocation's successor begins with all attempts of the reschedule policy.
@@ -132,9 +140,7 @@ impl RetryJob {
         Reply::Job { eval_id: Some(self.eval_id), job_modify_index: job.job_modify_index }
     }
 
-    fn refusal(&self, tx: &Tx<'_>, row: &JobRow, has_failed_allocs: bool) -> Option<&'static str> {
-        let has_skipped = row.progress.gates.values().any(|gate| gate.skip().is_some_and(|skip| skip.is_failure));
-        let has_failed_deployment = tx.state.failed_deployment(&row.job).is_some();
+    fn refusal(row: &JobRow) -> Option<&'static str> {
         if row.job.stop {
             Some("is stopped: start it with `orch job start`")
         } else if row.job.is_template() {
@@ -142,7 +148,7 @@ impl RetryJob {
         } else if row.active_deployment.is_some() {
             Some("is being deployed: wait for the end of its deployment, or fail it")
         } else {
-            (!has_failed_allocs && !has_skipped && !has_failed_deployment).then_some("has no failed or skipped group")
+            None
         }
     }
 

@@ -95,7 +95,7 @@ impl ChangeSource {
         }
         (tx.state.apps_in(namespace).filter(|app| !app.is_submitted()).count() >= MAX_SOURCES).then(|| {
             let message = format!("a namespace has at most {MAX_SOURCES} sources: one source can have many jobs");
-            Reply::Rejected(Rejection { kind: RejectionKind::TooMany, message })
+            Reply::Rejected(Rejection::new(RejectionKind::TooMany, message))
         })
     }
 }

@@ -93,7 +93,7 @@ impl ChangeIntentions {
         let added = written.iter().filter(|key| state.intention(key).is_none()).count().saturating_sub(removed);
         (added > 0 && state.intentions_in(self.namespace.as_str()).count() + added > MAX_INTENTIONS).then(|| {
             let message = format!("a namespace has at most {MAX_INTENTIONS} intentions: delete some, or use `*`");
-            Reply::Rejected(Rejection { kind: RejectionKind::TooMany, message })
+            Reply::Rejected(Rejection::new(RejectionKind::TooMany, message))
         })
     }
 }

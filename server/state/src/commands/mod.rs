@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orch_model::error_code::ErrorCode;
 use orch_model::evaluation::Evaluation;
 use orch_model::ids::EvalId;
 use orch_model::plan::PlanResult;
@@ -429,6 +430,15 @@ pub struct Rejection {
     pub kind: RejectionKind,
     /// A sentence for users.
     pub message: String,
+    /// Set if a program must tell this rejection from others of its kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<ErrorCode>,
+}
+
+impl Rejection {
+    pub fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), code: None }
+    }
 }
 
 /// The kind of a rejection. It decides the status code of an HTTP response.
@@ -447,15 +457,15 @@ pub enum RejectionKind {
 
 impl Reply {
     pub(crate) fn not_found(message: impl Into<String>) -> Self {
-        Self::Rejected(Rejection { kind: RejectionKind::NotFound, message: message.into() })
+        Self::Rejected(Rejection::new(RejectionKind::NotFound, message))
     }
 
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
-        Self::Rejected(Rejection { kind: RejectionKind::Conflict, message: message.into() })
+        Self::Rejected(Rejection::new(RejectionKind::Conflict, message))
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
-        Self::Rejected(Rejection { kind: RejectionKind::Invalid, message: message.into() })
+        Self::Rejected(Rejection::new(RejectionKind::Invalid, message))
     }
 
     /// The rejection of job writes while the operator has disabled them. Clients match on the text.
@@ -464,7 +474,7 @@ impl Reply {
     }
 
     pub(crate) fn forbidden(message: impl Into<String>) -> Self {
-        Self::Rejected(Rejection { kind: RejectionKind::Forbidden, message: message.into() })
+        Self::Rejected(Rejection::new(RejectionKind::Forbidden, message))
     }
 }
 

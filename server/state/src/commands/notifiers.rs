@@ -67,7 +67,7 @@ impl ChangeNotifier {
         }
         if stored.is_none() && tx.state.notifiers_in(namespace).count() >= MAX_NOTIFIERS {
             let message = format!("a namespace has at most {MAX_NOTIFIERS} notifiers");
-            return Reply::Rejected(Rejection { kind: RejectionKind::TooMany, message });
+            return Reply::Rejected(Rejection::new(RejectionKind::TooMany, message));
         }
         let new = Notifier {
             key: self.key.clone(),

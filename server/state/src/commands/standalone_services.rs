@@ -57,7 +57,7 @@ impl ChangeService {
             return Some(Reply::not_found(format!("namespace not found: {:?}", self.namespace.as_str())));
         }
         if let Some(message) = exceeded_limit(state, service) {
-            return Some(Reply::Rejected(Rejection { kind: RejectionKind::TooMany, message }));
+            return Some(Reply::Rejected(Rejection::new(RejectionKind::TooMany, message)));
         }
         let range = state.mesh_settings().range;
         if service.external.parse().is_ok_and(|ip: std::net::Ipv4Addr| range.contains(&ip)) {

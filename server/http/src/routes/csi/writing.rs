@@ -108,9 +108,7 @@ fn checked(call: &Call, given: VolumeShape, origin: Origin) -> Result<(CsiVolume
     let secrets = VolumeSecrets { values: Secret::new(given.secrets), mount_flags: Secret::new(options.mount_flags) };
     if let Some(protocol) = Protocol::of_plugin(&volume.plugin_id) {
         // Nodes mount it as root, as a plugin would.
-        if !call.acl().allows(volume.key.namespace.as_str(), &[Capability::CsiRegisterPlugin]) {
-            return Err(crate::access::denied());
-        }
+        call.require(volume.key.namespace.as_str(), &[Capability::CsiRegisterPlugin])?;
         locate_share(protocol, &mut volume, &secrets, origin)
             .map_err(|why| Error::invalid(format!("validation: {why}")))?;
     }

@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 use std::{env, fs};
 
+use orch_model::error_code::ErrorCode;
+
 use crate::protocol::declared_params::{BLOCKING, COMMON, NAMESPACE, PAGING, Param};
 use crate::route::{Route, Verb};
 use crate::routes;
@@ -16,7 +18,7 @@ The API listens on port 4646 and speaks Nomad's dialect, so Nomad's clients and 
 requests to a server. `/v1/openapi.json` describes the same routes with the types of their JSON, for generating clients.
 
 - `PUT` and `POST` are equivalent. Field names in a body are not case-sensitive.
-- Errors are plain text with a status of 400 or above.
+- Errors are plain text with a status of 400 or above. Their header `X-Orch-Error` has a [code](#codes-of-errors).
 - The ID of a job may contain slashes, written as `/` or `%2F`.
 - The last column names the capability that a [policy](acl.md) must grant, if access control is on.
 
@@ -24,6 +26,16 @@ This page is generated: `UPDATE_GOLDEN=1 cargo test -p orch-http reference`.
 
 ## Common parameters
 
+";
+
+const CODES: &str = "
+## Codes of errors
+
+A program should decide by codes, because texts may be reworded. Reasons, causes and problems have theirs in the field `Code`, and a task's event in
+`Details.code` if its type does not say all. A newer agent may send codes that are not listed here.
+
+| `X-Orch-Error` | meaning |
+|---|---|
 ";
 
 fn document() -> String {
@@ -46,6 +58,10 @@ fn document() -> String {
         for route in &section.routes {
             let _ = writeln!(text, "{}", row(route));
         }
+    }
+    text.push_str(CODES);
+    for (_, name, meaning) in ErrorCode::ALL {
+        let _ = writeln!(text, "| `{name}` | {meaning} |");
     }
     text
 }

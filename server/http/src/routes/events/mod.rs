@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use self::collector::{Collector, EventFilter};
 use self::differences::{OWN_TOPICS, TOPICS, Topic};
-use crate::access::{Lease, denied};
+use crate::access::{Lease, lacking_right};
 use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, Scope, View};
 use crate::error::{Error, Kind};
@@ -118,8 +118,13 @@ async fn stream(call: Call) -> Result<Response, Error> {
     let acl = call.acl();
     let is_denied = |topic: &Topic| !(topic.is_permitted)(&acl);
     let is_explicit = filter.topics.iter().all(|(topic, _)| topic != "*");
-    if topics(&filter).all(is_denied) || is_explicit && topics(&filter).any(is_denied) {
-        return Err(denied());
+    if let Some(topic) = topics(&filter).find(|topic| is_denied(topic))
+        && (is_explicit || topics(&filter).all(is_denied))
+    {
+        return Err(lacking_right(
+            &format!("the right to read what the topic {} is about", topic.name),
+            &call.caller(),
+        ));
     }
     let control = Arc::clone(call.agent.control()?);
     let permit = Arc::clone(&call.waiting).try_acquire_owned();

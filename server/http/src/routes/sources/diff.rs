@@ -8,7 +8,6 @@ use orch_model::gitops::check_reference;
 
 use super::{key, may_read, not_found, permit_further_namespaces};
 use crate::Response;
-use crate::access::denied;
 use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
 use crate::error::{Error, Kind};
@@ -27,11 +26,9 @@ pub(super) async fn read(call: Call, name: String) -> Result<Response, Error> {
             return Err(Error::new(Kind::Conflict, "the source has no valid commit yet"));
         }
         "" => None,
-        // It uses the source's credentials, for files that the cluster does not run.
-        _ if !call.acl().allows(key.namespace.as_str(), &[Capability::PlanJob, Capability::SubmitJob]) => {
-            return Err(denied());
-        }
         reference => {
+            // It uses the source's credentials, for files that the cluster does not run.
+            call.require(key.namespace.as_str(), &[Capability::PlanJob, Capability::SubmitJob])?;
             check_reference(reference).map_err(Error::invalid)?;
             Some(control.render_commit(&source, reference).await?)
         }

@@ -42,7 +42,7 @@ fn token(secret: u8, uses: u32, expires: i64) -> Command {
 
 #[track_caller]
 fn assert_refused(reply: &Reply, why: &str) {
-    let Reply::Rejected(Rejection { kind: RejectionKind::Forbidden, message }) = reply else { panic!("{reply:?}") };
+    let Reply::Rejected(Rejection { kind: RejectionKind::Forbidden, message, .. }) = reply else { panic!("{reply:?}") };
     assert!(message.contains(why), "{message}");
 }
 
