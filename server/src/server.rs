@@ -46,8 +46,6 @@ use crate::rpc::clients_service::ClientsService;
 use crate::rpc::incoming::IncomingConnections;
 use crate::rpc::peers_service::PeersService;
 use crate::rpc::regions_service::RegionsService;
-use crate::sessions::SessionContext;
-use crate::sessions::Sessions;
 use crate::sessions::alloc_updates::AllocUpdateQueue;
 use crate::sessions::heartbeats::HeartbeatReceiver;
 use crate::sessions::job_documents::JobDocuments;
@@ -55,6 +53,7 @@ use crate::sessions::metered::MeteredFeed;
 use crate::sessions::reporter::SilenceReporter;
 use crate::sessions::reports::SilenceReports;
 use crate::sessions::services::ServiceFeed;
+use crate::sessions::{SessionContext, Sessions};
 use crate::transport::channels::{Channels, MAX_MESSAGE};
 use crate::transport::listener::{RpcConnection, accept, listen};
 use crate::transport::{OpenConnections, Refusals};
@@ -287,7 +286,13 @@ impl Server {
         self.spawn_loop(Arc::clone(&self.control_plane.owner).run(self.serving.clone()));
         let nodes = Arc::clone(&self.control_plane) as _;
         let federation = Arc::clone(&self.control_plane.federation);
-        self.spawn_loop(leader::run(leader_context, nodes, federation, self.serving.clone()));
+        self.spawn_loop(leader::run(
+            leader_context,
+            nodes,
+            Arc::clone(&self.channels),
+            federation,
+            self.serving.clone(),
+        ));
         self.spawn_loop(crate::apps::run(Arc::clone(&self.control_plane), self.serving.clone()));
         let divergence = DivergenceWatcher {
             departure: self.departure(),
@@ -396,6 +401,7 @@ impl Server {
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE);
         let peers = PeersServer::new(PeersService {
+            config: Arc::clone(&self.config),
             channels: Arc::clone(&self.channels),
             identity: Arc::clone(&self.identity),
             node: Arc::clone(&self.node),

@@ -27,6 +27,16 @@ pub enum Shortage {
 }
 
 impl Shortage {
+    /// The words that follow "The disk".
+    pub const fn predicate(self) -> &'static str {
+        match self {
+            Self::NoRoom => "is full",
+            Self::NoInodes => "has no inodes left",
+            Self::LittleRoom => "is nearly full",
+            Self::FewInodes => "has few inodes left",
+        }
+    }
+
     pub const fn is_full(self) -> bool {
         matches!(self, Self::NoRoom | Self::NoInodes)
     }

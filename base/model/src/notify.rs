@@ -240,6 +240,8 @@ pub enum FaultKind {
     AuthorityExpiry,
     /// The subject is the name of a server that does not vote. Needs rules 11.
     Server,
+    /// The subject is the name of a server whose disk is short of room. Needs rules 11.
+    ServerDisk,
 }
 
 #[cfg(test)]

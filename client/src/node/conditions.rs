@@ -121,15 +121,11 @@ impl Conditions {
             };
             let Some(shortage) = room.shortage(before.get(&room.device).copied()) else { continue };
             self.shortages.insert(room.device, shortage);
-            let (kind, what) = match shortage {
-                Shortage::NoRoom => (ConditionKind::DiskFull, "is full"),
-                Shortage::NoInodes => (ConditionKind::DiskFull, "has no inodes left"),
-                Shortage::LittleRoom => (ConditionKind::DiskLow, "is nearly full"),
-                Shortage::FewInodes => (ConditionKind::DiskLow, "has few inodes left"),
-            };
             // A volume on a disk of its own keeps no other work from the node.
-            let kind = if is_of_volume { ConditionKind::DiskLow } else { kind };
-            conditions.push(NodeCondition { kind, text: format!("The disk of {} {what}", dir.display()) });
+            let kind =
+                if shortage.is_full() && !is_of_volume { ConditionKind::DiskFull } else { ConditionKind::DiskLow };
+            let text = format!("The disk of {} {}", dir.display(), shortage.predicate());
+            conditions.push(NodeCondition { kind, text });
         }
         conditions
     }

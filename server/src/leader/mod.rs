@@ -21,6 +21,7 @@ use crate::federation::Federation;
 use crate::keyring::Keyring;
 use crate::sessions::load::LoadReports;
 use crate::sessions::reports::SilenceReports;
+use crate::transport::channels::Channels;
 
 pub mod deployments;
 pub mod failure_detection;
@@ -71,10 +72,11 @@ impl LeaderContext {
 pub async fn run(
     context: LeaderContext,
     nodes: Arc<dyn NodeTransport>,
+    channels: Arc<Channels>,
     federation: Arc<Federation>,
     shutdown: CancellationToken,
 ) {
-    let lead = |term, leadership| lead(&context, &nodes, &federation, term, leadership, &shutdown);
+    let lead = |term, leadership| lead(&context, &nodes, &channels, &federation, term, leadership, &shutdown);
     while_leading(context.consensus.leadership(), &shutdown, lead).await;
 }
 
@@ -97,6 +99,7 @@ pub(crate) async fn while_leading<F: Future<Output = ()>>(
 async fn lead(
     context: &LeaderContext,
     nodes: &Arc<dyn NodeTransport>,
+    channels: &Arc<Channels>,
     federation: &Arc<Federation>,
     term: u64,
     mut leadership: watch::Receiver<Leadership>,
@@ -152,7 +155,9 @@ async fn lead(
     )));
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
     services.spawn(ended.clone().run_until_cancelled_owned(regions::run(Arc::clone(federation))));
-    for task in tasks::all(Arc::clone(nodes)).into_iter().chain(tasks::configured(&context.config)) {
+    for task in
+        tasks::all(Arc::clone(nodes), Arc::clone(channels)).into_iter().chain(tasks::configured(&context.config))
+    {
         services.spawn(tasks::repeat(task, context.clone(), ended.clone()));
     }
     services.close();

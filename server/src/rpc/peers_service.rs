@@ -19,14 +19,14 @@ use tracing::info;
 use uuid::Uuid;
 
 use super::clients_service::{ByteStream, tunnel};
-use crate::cluster::Discovery;
+use crate::cluster::{Discovery, own_condition};
+use crate::config::Config;
 use crate::consensus::{Consensus, ConsensusError, Member, MemberStatus, RaftNode, to_forwarded_result};
 use crate::data_dir::{Formation, Identity};
 use crate::keyring::{KeyEncryptionKey, Keyring};
 use crate::leader::timekeeping::Timekeeping;
-use crate::sessions::SessionContext;
-use crate::sessions::SilentSession;
 use crate::sessions::reports::SilenceReports;
+use crate::sessions::{SessionContext, SilentSession};
 use crate::transport::channels::{Channels, Purpose};
 use crate::transport::envelope;
 
@@ -35,6 +35,7 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub struct PeersService {
+    pub config: Arc<Config>,
     pub channels: Arc<Channels>,
     pub identity: Arc<Identity>,
     pub node: Arc<RaftNode>,
@@ -108,6 +109,7 @@ impl Peers for PeersService {
         if !forming_addr.is_empty() && self.identity.cluster_id().is_none() {
             self.discovery.add_caller(forming_addr);
         }
+        let condition = Some(own_condition(&self.config).await);
         let leadership = self.node.leadership().borrow().clone();
         let member = self.discovery.own();
         let members = if leadership.is_self { self.node.members() } else { Vec::new() };
@@ -126,6 +128,7 @@ impl Peers for PeersService {
             leader_id: leadership.leader.map_or(0, |id| id.0),
             rules: member.rules.into(),
             member_ids: members.into_iter().map(|status| status.id.0).collect(),
+            condition,
         }))
     }
 

@@ -2,6 +2,7 @@
 
 use orch_api::overview::{ClusterProblem, ProblemSubject};
 use orch_model::Namespace;
+use orch_model::node::{ConditionKind, NodeStatus};
 use orch_model::notify::{FaultKind, NotifierScope};
 use orch_model::region::Region;
 use orch_state::State;
@@ -115,6 +116,9 @@ pub(super) fn fault_problems(
                 let problem = failing("server", subject, "Server does not vote", error);
                 (Severity::AbsentServer, ClusterProblem { command: "orch server members".to_owned(), ..problem })
             }
+            // The node of the same agent has that problem already.
+            FaultKind::ServerDisk if has_node_without_room(state, subject) => continue,
+            FaultKind::ServerDisk => (Severity::FullDisk, failing("server", subject, "Disk is short of room", error)),
             FaultKind::AuthorityExpiry => {
                 let problem = failing("CA", "", "CA expires", error);
                 (Severity::ExpiringCertificate, ClusterProblem { command: "orch tls ca rotate".to_owned(), ..problem })
@@ -127,6 +131,12 @@ pub(super) fn fault_problems(
         });
     }
     problems
+}
+
+fn has_node_without_room(state: &State, name: &str) -> bool {
+    let namesakes = state.nodes().filter(|node| node.described.name == name && node.status == NodeStatus::Ready);
+    let mut conditions = namesakes.flat_map(|node| &node.described.conditions);
+    conditions.any(|condition| matches!(condition.kind, ConditionKind::DiskFull | ConditionKind::DiskLow))
 }
 
 pub(super) fn notifier_problems(

@@ -1,12 +1,12 @@
 //! Saves backups on the schedule of `server.backup`.
 
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_failure::Backoff;
-use orch_model::Timestamp;
 use orch_model::notify::FaultKind;
+use orch_model::{Nanos, Timestamp};
 use orch_state::{State, Table};
 use tracing::warn;
 
@@ -20,6 +20,9 @@ use crate::metrics;
 
 const FIRST_RETRY: Duration = Duration::from_secs(5);
 const LONGEST_RETRY: Duration = Duration::from_secs(300);
+
+/// Bounds of the time that a backup may take, which is its interval. A directory on a dead share never answers.
+const PATIENCE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
 
 pub(super) struct SaveBackups {
     config: BackupConfig,
@@ -98,7 +101,11 @@ impl Task for SaveBackups {
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         self.warn_without_recovery_key(&context.store.snapshot());
-        let result = self.advance(context).await;
+        let patience = self.config.interval.clamp(PATIENCE.0, PATIENCE.1);
+        let result = tokio::select! {
+            result = self.advance(context) => result,
+            never = report_hang(context, patience) => match never {},
+        };
         metrics::backup_needs_key(self.has_warned || self.is_key_unsaved);
         if result.is_ok() {
             self.backoff.reset();
@@ -112,24 +119,12 @@ impl Task for SaveBackups {
     }
 }
 
-/// Without `server.backup`, the fault that an earlier leader has reported would never end.
-pub(super) struct ForgetFailedBackup;
-
-#[async_trait]
-impl Task for ForgetFailedBackup {
-    fn name(&self) -> &'static str {
-        "forget_failed_backup"
-    }
-
-    fn interval(&self, _: &LeaderContext) -> Duration {
-        Duration::from_secs(3600)
-    }
-
-    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
-        &[Table::Notifiers]
-    }
-
-    async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
-        report_faults(context, FaultKind::Backup, BTreeMap::new()).await
+/// Reports a backup that takes longer than `patience`, while it goes on.
+async fn report_hang(context: &LeaderContext, patience: Duration) -> Infallible {
+    let error = format!("the backup has not ended after {}", Nanos::from(patience));
+    loop {
+        tokio::time::sleep(patience).await;
+        // The next round reports it again.
+        drop(report_faults(context, FaultKind::Backup, [(String::new(), error.clone())].into()).await);
     }
 }

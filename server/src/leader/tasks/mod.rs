@@ -27,6 +27,7 @@ mod region_rollouts;
 mod resealing;
 mod restored_mounts;
 mod root_keys;
+mod server_faults;
 mod service_certificates;
 mod sizes;
 mod variable_locks;
@@ -53,6 +54,7 @@ use crate::clock::wall_clock;
 use crate::config::Config;
 use crate::consensus::{ConsensusError, Store};
 use crate::metrics;
+use crate::transport::channels::Channels;
 
 /// Pause of a task that has nothing to do until the state changes.
 const IDLE: Duration = Duration::from_secs(60);
@@ -66,7 +68,7 @@ pub(super) fn members() -> Box<dyn Task> {
 }
 
 /// Creates the other tasks of a new leader.
-pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
+pub(super) fn all(nodes: Arc<dyn NodeTransport>, channels: Arc<Channels>) -> Vec<Box<dyn Task>> {
     vec![
         Box::new(drains::DrainNodes::default()),
         Box::new(launches::LaunchJobs::default()),
@@ -92,18 +94,15 @@ pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
         Box::new(notifications::SendNotifications::default()),
         Box::new(heartbeats::SendHeartbeats::default()),
         Box::new(absent_servers::ReportAbsentServers::default()),
+        Box::new(server_faults::ReportServerFaults::new(channels)),
         Box::new(digest::CompareDigests::default()),
         Box::new(inspection::InspectState::default()),
     ]
 }
 
 /// Creates the tasks that depend on the configuration.
-pub(super) fn configured(config: &Config) -> impl Iterator<Item = Box<dyn Task>> + use<> {
-    let backups: Box<dyn Task> = match config.backup.clone() {
-        Some(backup) => Box::new(backups::SaveBackups::new(backup)),
-        None => Box::new(backups::ForgetFailedBackup),
-    };
-    std::iter::once(backups)
+pub(super) fn configured(config: &Config) -> Option<Box<dyn Task>> {
+    Some(Box::new(backups::SaveBackups::new(config.backup.clone()?)))
 }
 
 /// Stores the errors of one kind of the leader's work by subject, so that the overview of each server shows them.
