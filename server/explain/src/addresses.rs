@@ -26,6 +26,9 @@ const MAX_RIVALS: usize = 20;
 /// Labels of ports that speak HTTP by convention.
 const WEB_PORTS: [&str; 5] = ["http", "https", "web", "www", "ui"];
 
+/// The status of a route that no ingress takes requests for.
+pub(crate) const UNSERVED: &str = "unserved";
+
 const NO_INGRESS: &str = "no node runs the ingress: add an `ingress` block to the configuration of a client";
 
 /// The settings of a node's ingress.
@@ -89,6 +92,10 @@ impl<'s> Addresses<'s> {
             }
         }
         Self { state, proxies, operators: BTreeMap::new() }
+    }
+
+    pub(crate) const fn has_ingress(&self) -> bool {
+        !self.proxies.is_empty()
     }
 
     /// The routes that the services of a job declare.
@@ -175,7 +182,7 @@ impl<'s> Addresses<'s> {
                 };
                 let status = if *is_ready { "ready" } else { owner.idle_status };
                 let (urls, status, note) = match obstacle {
-                    Some(Obstacle::Unserved(reason)) => (Vec::new(), "unserved", reason),
+                    Some(Obstacle::Unserved(reason)) => (Vec::new(), UNSERVED, reason),
                     Some(Obstacle::Contested(reason)) => (urls, "contested", reason),
                     None if urls.is_empty() => {
                         (urls, status, "its rule needs more than a host name and a path".to_owned())

@@ -9,6 +9,7 @@ mod names;
 mod nodes;
 mod queue;
 mod risks;
+mod routes;
 mod severity;
 mod volumes;
 
@@ -51,6 +52,7 @@ pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, Cluste
     problems.extend(apps::problems(state, findings.sources, findings.is_wanted, &problems));
     problems.extend(volumes::problems(state, findings.reads_volumes));
     problems.extend(findings.jobs.iter().filter_map(|(job, _)| names::problem(state, job)));
+    problems.extend(routes::problems(state, findings.jobs.iter().map(|(job, _)| *job), findings.is_wanted));
     problems.extend(risks::problems(state, findings.is_wanted));
     problems.extend(queue::stalled_reservations(state, findings.is_wanted, findings.now));
     if let Some(is_visible) = findings.node_readers {
@@ -60,9 +62,6 @@ pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, Cluste
     }
     problems.extend(cluster::fault_problems(state, findings.is_wanted, findings.is_operator));
     problems.extend(cluster::notifier_problems(state, findings.is_wanted, findings.is_operator));
-    for (severity, problem) in &mut problems {
-        severity.alert_kind().clone_into(&mut problem.code);
-    }
     problems.sort_by_key(|(severity, _)| *severity);
     problems
 }

@@ -19,6 +19,7 @@ pub enum Severity {
     FailingJob,
     DegradedJob,
     WaitingJob,
+    UnservedRoute,
     /// The first in line has kept room idle for an hour, and gained none.
     StalledReservation,
     ExpiringCertificate,
@@ -60,6 +61,7 @@ impl Severity {
             Self::LostNode | Self::LostEmptyNode => "NodeLost",
             Self::Replication => "ReplicationFailed",
             Self::FailingJob | Self::DegradedJob | Self::WaitingJob => "JobUnhealthy",
+            Self::UnservedRoute => "RouteUnserved",
             Self::AvoidedNode => "NodeAvoided",
             Self::StalledReservation => "ReservationStalled",
             Self::ExpiringCertificate => "CertificateExpiring",

@@ -88,7 +88,7 @@ async fn overview(call: Call) -> Result<Response, Error> {
     let has_tiles = lists_problems && nodes.iter().map(|node| node.allocs.len()).sum::<usize>() <= MAX_TILES;
     let mut response = call.answer(&Overview {
         more_problems: problems.len().saturating_sub(MAX_PROBLEMS) as u64,
-        problems: problems.into_iter().take(MAX_PROBLEMS).map(|(_, problem)| problem).collect(),
+        problems: problems.into_iter().take(MAX_PROBLEMS).map(with_code).collect(),
         jobs,
         allocations,
         access: call.agent.access_mode().as_str().to_owned(),
@@ -97,6 +97,10 @@ async fn overview(call: Call) -> Result<Response, Error> {
     })?;
     meta.write_to(response.headers_mut());
     Ok(response)
+}
+
+fn with_code((severity, problem): (Severity, ClusterProblem)) -> ClusterProblem {
+    ClusterProblem { code: severity.alert_kind().to_owned(), ..problem }
 }
 
 /// The problems that follow from this agent's configuration as well as from the state.

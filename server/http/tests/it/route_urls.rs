@@ -119,3 +119,15 @@ async fn the_rule_of_a_canary_has_no_url_until_its_promotion() {
     let found = routes(&router).await;
     assert!(matches!(&found[..], [only] if only.ends_with("http://old/")), "{found:?}");
 }
+
+#[tokio::test]
+async fn a_route_that_the_ingress_does_not_serve_is_a_problem_unless_there_is_no_ingress() {
+    let (with_ingress, _) = cluster().await;
+    for (servers, expected) in [(with_ingress, vec!["twin"]), (Servers::new(), vec![])] {
+        servers.register(routed("default", "old", "a", PLAIN), 1);
+        servers.register(routed("default", "twin", "a", PLAIN), 2);
+        let overview = get(&router(Some(servers), None), "/v1/orch/overview").await.json();
+        let unserved = overview["Problems"].as_array().unwrap().iter().filter(|it| it["Code"] == "RouteUnserved");
+        assert_eq!(unserved.map(|it| it["ID"].as_str().unwrap()).collect::<Vec<_>>(), expected);
+    }
+}
