@@ -7,7 +7,7 @@ use orch_model::apps::{AppliedJob, ManagedJob};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobStatus;
-use orch_model::{Job, Timestamp};
+use orch_model::{Job, JobKey, Timestamp};
 use orch_state::{JobRow, State};
 
 use crate::intentions;
@@ -62,10 +62,23 @@ pub(crate) fn of_applied(state: &State, managed: &ManagedJob, applied: &AppliedJ
     }
 }
 
+/// The standing of a periodic job by its launches, if one of its present version has gone wrong.
+///
+/// It is only shown: a failed launch is no reason to write its job again, nor to hold a prune back.
+pub(crate) fn of_launches(state: &State, job: &JobKey, now: Timestamp) -> Option<Standing> {
+    let row = state.job_row(job).filter(|row| row.follows_launches())?;
+    // A revision may mend the job, and `sync` must not fail for a launch from before.
+    let has_launched = state.children_of(job).any(|child| child.job.create_index > row.job.job_modify_index);
+    if !has_launched && row.last_launch <= row.job.submit_time {
+        return None;
+    }
+    let explained = Explainer::new(state, Audience::Reader, now).job(row, &[]);
+    (explained.health >= Some(JobHealth::Waiting)).then_some((Failed, explained.summary.text))
+}
+
 /// Whether a stored job works: the verdict of `job why`, in the words of an application.
 pub(crate) fn of_row(state: &State, row: &JobRow, now: Timestamp) -> Standing {
     let job = &row.job;
-    // A failed launch is no reason to write its periodic job again, nor to hold a prune back.
     if job.is_template() || job.stop {
         return (Healthy, String::new());
     }

@@ -121,6 +121,11 @@ fn of_wanted(state: &State, app: &App, managed: &ManagedJob, now: Timestamp) -> 
         (None, Some(applied)) => applied,
     };
     let (status, mut reason) = health::of_applied(state, managed, applied, now);
+    if status == SourceJobStatus::Healthy
+        && let Some(standing) = health::of_launches(state, &managed.key(), now)
+    {
+        return standing;
+    }
     if status == SourceJobStatus::Drifted && app.heals() && !managed.may_heal(now) {
         reason.push_str(". Healing pauses, because that has happened more than three times in ten minutes");
     }

@@ -136,7 +136,9 @@ fn of_record(state: &State, managed: &ManagedJob, row: SourceJob, is_full: bool)
 }
 
 fn of_marked(state: &State, job: &Job, now: Timestamp) -> Option<AppJob> {
-    let (status, reason) = health::of_row(state, state.job_row(&job.key())?, now);
+    let row = state.job_row(&job.key())?;
+    let (status, reason) =
+        health::of_launches(state, &job.key(), now).unwrap_or_else(|| health::of_row(state, row, now));
     Some(AppJob {
         id: job.id.to_string(),
         namespace: job.namespace.to_string(),

@@ -1,8 +1,8 @@
 //! Changes by others: which are drift, and when they are undone.
 
-use orch_model::job::ScalingPolicy;
+use orch_model::job::{PeriodicConfig, ScalingPolicy};
 use orch_model::sizing::{Recommendation, Resource};
-use orch_state::commands::{ChangeRecommendations, ScaleJob};
+use orch_state::commands::{ChangeRecommendations, LaunchJob, ScaleJob};
 
 use super::*;
 use crate::preview;
@@ -132,4 +132,24 @@ fn garbage_collection_leaves_a_job_until_its_source_has_seen_its_end() {
     assert!(!may_collect(&leader));
     leader.take(SHOP, vec![AppStep::Complete { job: job_key("once") }]);
     assert!(may_collect(&leader));
+}
+
+#[test]
+fn a_skipped_launch_fails_its_application_until_a_new_version() {
+    let periodic =
+        PeriodicConfig { spec: "@hourly".into(), enabled: true, prohibit_overlap: true, ..Default::default() };
+    let dump = |version| Job { periodic: Some(periodic.clone()), parameterized_job: None, ..template("dump", version) };
+    let mut leader = healing();
+    leader.push([dump(1)]);
+    for expected in [SourceJobStatus::Healthy, SourceJobStatus::Failed] {
+        leader.wait(3600);
+        let launch =
+            LaunchJob { job: job_key("dump"), at: leader.now, due: None, force: false, eval_id: leader.eval_id() };
+        leader.write(Command::LaunchJob(launch));
+        assert_eq!(leader.status("dump"), expected);
+    }
+    assert_eq!(leader.settle(SHOP), NOTHING);
+    leader.wait(1);
+    leader.push([dump(2)]);
+    assert_eq!(leader.status("dump"), SourceJobStatus::Healthy);
 }
