@@ -52,6 +52,11 @@ impl Client {
         self.get(&path(["orch", "job", id, "why"]), &QueryOptions::default()).await.map(|(reasons, _)| reasons)
     }
 
+    /// A sentence for each volume, host path and sticky disk of a job, with its node.
+    pub async fn job_local_data(&self, id: &str) -> Result<Vec<String>, Error> {
+        self.get(&path(["orch", "job", id, "local-data"]), &QueryOptions::default()).await.map(|(places, _)| places)
+    }
+
     /// Registers a job; safe to repeat with the same content.
     pub async fn register_job(&self, request: &JobRegisterRequest) -> Result<JobRegisterResponse, Error> {
         self.write(Method::PUT, "/v1/jobs", &[], Some(&unset_fields::as_null(request)?)).await

@@ -73,6 +73,11 @@ impl Client {
         self.write(Method::PUT, &path(["orch", "node", id, "drain-preview"]), &[], Some(&request)).await
     }
 
+    /// A sentence for each volume, host path and sticky disk on a node.
+    pub async fn node_local_data(&self, id: &str) -> Result<Vec<String>, Error> {
+        self.get(&path(["orch", "node", id, "local-data"]), &QueryOptions::default()).await.map(|(places, _)| places)
+    }
+
     /// Cancels the drain of a node, and makes it eligible again if `mark_eligible` is set.
     pub async fn cancel_drain(
         &self,

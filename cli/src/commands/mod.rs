@@ -22,6 +22,7 @@ mod intention;
 mod job;
 mod kube;
 mod kv;
+mod local_data;
 mod login;
 mod mesh;
 mod migrate;

@@ -7,7 +7,8 @@
 //! |---|---|
 //! | `job_why` | `orch job why`, and the reason in `job status` |
 //! | `alloc_why` | `orch alloc why` |
-//! | `drain_preview`, `left_behind` | the preview of a drain |
+//! | `drain_preview` | the preview of a drain |
+//! | `left_behind` | the commands that take a node or a job out of service |
 //! | `overview` | the overview of the cluster, and the messages of notifiers |
 //! | `queue` | `orch job queue` |
 //! | `addresses` | `orch service routes`, and the URLs of a job |
@@ -43,7 +44,7 @@ pub use command::command;
 pub use drain_preview::explain_drain;
 pub use excluded_nodes::excluded_nodes;
 pub use job_why::{Explainer, without_node};
-pub use left_behind::left_behind;
+pub use left_behind::{data_of_job, data_on_node};
 pub use overview::{
     Findings, NodeLoad, Severity, examined_jobs, leader_problem, node_loads, open_problem, open_until_upgraded_problem,
     problems, recovery_key_problem,

@@ -15,7 +15,7 @@ use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, TranslationFlags};
 use super::running::{Deployed, Instance, allocations, has_ended, instances_of, jobs_with_prefix, read_jobs};
 use super::{Services, report, rivals, run, submit, volumes};
-use crate::commands::imported;
+use crate::commands::{imported, local_data};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 
@@ -52,6 +52,9 @@ pub(super) async fn down(context: &Context, args: &DownArgs, flags: &ProjectFlag
         deployed.refuse_orphans()?;
     }
     let project = &deployed.project;
+    for job in &deployed.jobs {
+        local_data::of_job(context, job.id.as_str()).await;
+    }
     stop_jobs(context, project.name(), &deployed.jobs, "down", args.grace).await?;
     for job in abandoned_runs(context, project, args).await? {
         stop_jobs(context, &job.name, std::slice::from_ref(&job), "down", args.grace).await?;

@@ -5,6 +5,7 @@ use std::io::{BufRead as _, IsTerminal as _};
 use anyhow::{Context as _, bail};
 use orch_api::client::{DeregisterOptions, QueryOptions};
 
+use crate::commands::local_data;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::output::Verbose;
@@ -60,6 +61,7 @@ pub(crate) async fn run(context: &Context, args: JobStopArgs) -> CommandResult {
                 }
             }
         }
+        local_data::of_job(&context, &found.id).await;
         // The token need not be permitted to read the job.
         let is_multiregion = context.client.job_regions(&found.id, &QueryOptions::default()).await.is_ok();
         let stop = async || match args.global {

@@ -7,7 +7,7 @@ use orch_api::drain_preview::DrainMove;
 use orch_api::node::DrainSpec;
 use orch_model::Nanos;
 
-use crate::commands::key_value;
+use crate::commands::{key_value, local_data};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::Table;
@@ -87,7 +87,7 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
     let volumes = monitor::volumes_of_node(context, &id).await;
     if args.enable {
         let meta = args.meta("message")?;
-        warn_of_data(context, &id, args.spec()).await;
+        local_data::of_node(context.client.preview_drain(&id, args.spec()).await.map(|preview| preview.left_behind));
         retry::idempotent_write(async || context.client.drain_node(&id, args.spec(), meta.clone()).await).await?;
         if args.detach {
             terminal::line(format!("Node \"{id}\" drain strategy set"));
@@ -95,14 +95,6 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
         }
     }
     monitor::drain(context, &id, args.enable, &volumes).await
-}
-
-/// Names the data that stays. An emergency must not wait for that, so a failure is only a warning.
-async fn warn_of_data(context: &Context, id: &str, spec: DrainSpec) {
-    match context.client.preview_drain(id, spec).await {
-        Ok(preview) => preview.left_behind.iter().for_each(|text| terminal::err(format!("Warning: {text}"))),
-        Err(error) => terminal::err(format!("Warning: cannot tell which data stays on the node: {error}")),
-    }
 }
 
 async fn preview(context: &Context, id: &str, spec: DrainSpec) -> CommandResult {

@@ -3,11 +3,11 @@
 use anyhow::bail;
 use orch_model::node::NodeStatus;
 
+use crate::commands::local_data;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::Verbose;
-use crate::terminal;
-use crate::{monitor, resolve};
+use crate::{monitor, resolve, terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodePurgeArgs {
@@ -28,6 +28,7 @@ pub(crate) async fn run(context: &Context, args: NodePurgeArgs) -> CommandResult
     if node.status == NodeStatus::Ready && !args.force {
         bail!("node {} is up and would register again: stop its agent first, or use -force", node.id);
     }
+    local_data::of_node(context.client.node_local_data(&node.id).await);
     let response = context.client.purge_node(&node.id).await?;
     terminal::line(format!("Node \"{}\" purged", node.id));
     if !args.detach {

@@ -7,11 +7,11 @@ use orch_api::JobListStub;
 use orch_api::apps::{AppKind, AppSubmission, Removal};
 use orch_api::client::QueryOptions;
 use orch_model::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
-use orch_render::PackOrigin;
-use orch_render::ReadJob;
+use orch_render::{PackOrigin, ReadJob};
 
 use super::input::PackArgs;
 use crate::commands::app::AppHandle;
+use crate::commands::local_data;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Table, Verbose};
@@ -176,6 +176,9 @@ pub(super) async fn stop(context: &Context, StopArgs { common: args, purge }: &S
     for of_place in jobs.chunk_by(|one, other| one.place() == other.place()) {
         let context = &of_place[0].context;
         let ids: Vec<String> = of_place.iter().map(|job| job.id.clone()).collect();
+        for id in &ids {
+            local_data::of_job(context, id).await;
+        }
         let mut submission = AppSubmission { partial: true, global: args.global, ..AppSubmission::default() };
         if *purge {
             submission =

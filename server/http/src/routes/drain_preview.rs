@@ -43,6 +43,6 @@ async fn preview(mut call: Call, path_id: String) -> Result<Response, Error> {
     let acl = call.acl();
     let is_visible = |namespace: &Namespace| acl.allows(namespace.as_str(), &[Capability::ReadJob]);
     let mut preview = orch_explain::explain_drain(&simulated, drain.deadline, &is_visible);
-    preview.left_behind = orch_explain::left_behind(&view, &node_id, &simulated, &is_visible);
+    preview.left_behind = orch_explain::data_on_node(&view, &node_id, &simulated.volumes, &is_visible);
     call.answer(&preview)
 }

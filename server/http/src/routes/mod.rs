@@ -41,6 +41,7 @@ mod job_policies;
 mod job_statuses;
 mod jobs;
 mod keyring;
+mod local_data;
 mod mesh;
 mod metrics;
 mod monitor;
@@ -121,6 +122,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 stats::routes_of_nodes(),
                 fleet::routes(),
                 drain_preview::routes(),
+                local_data::routes(),
                 simulation::routes(),
                 pools::routes(),
             ],
