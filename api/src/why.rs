@@ -67,6 +67,11 @@ pub enum JobHealth {
 }
 
 impl JobHealth {
+    /// Whether something that is expected is not so.
+    pub fn is_problem(self) -> bool {
+        self >= Self::Waiting
+    }
+
     /// All states, the worst last.
     pub const ALL: [Self; 9] = [
         Self::Stopped,
@@ -128,6 +133,8 @@ pub struct Cause {
 pub struct GroupReasons {
     /// Name of the group.
     pub name: String,
+    /// The state in one word.
+    pub health: Option<JobHealth>,
     /// Number of allocations that should run.
     pub desired: u64,
     /// Number of running allocations.

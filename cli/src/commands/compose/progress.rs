@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use futures::future::join_all;
 use orch_api::client::QueryOptions;
-use orch_api::why::GroupReasons;
+use orch_api::why::{GroupReasons, JobHealth};
 use orch_model::Job;
 use orch_model::allocation::{ClientStatus, DesiredStatus};
 use orch_model::deployment::DeploymentStatus;
@@ -104,10 +104,8 @@ pub(super) async fn follow(
             }
             if is_over {
                 moment.roll_back(context, &stages).await?;
-                terminal::err(format!(
-                    "Not all services have started. `orch job why {}` says more; `down` removes them",
-                    job.name
-                ));
+                let why = context.command("job why", &[&job.name]);
+                terminal::err(format!("Not all services have started. `{why}` says more; `down` removes them"));
                 return Ok(false);
             }
         }
@@ -155,7 +153,7 @@ impl<'a> Moment<'a> {
         Ok(Self {
             job,
             instances: instances_of(job, allocs),
-            groups: retry::read(async || context.client.job_reasons(id).await).await?.groups,
+            groups: retry::read(async || context.job_reasons(id).await).await?.groups,
             deployment: status,
             running_deployment: deployment.filter(|_| is_running).map(|deployment| deployment.id),
             health: BTreeMap::new(),
@@ -230,12 +228,14 @@ impl<'a> Moment<'a> {
         if let Some(code) = crash.filter(|_| self.needs_health(group)) {
             return Stage::Failed(format!("it keeps exiting with code {code}"));
         }
+        // An instance may look well to its node while the servers know better.
+        let is_unwell = reasons.health.is_some_and(JobHealth::is_problem);
         let stage_of = |instance: &Instance| {
             let health = self.health.get(&instance.alloc.id).copied();
             // Without an answer of the node, a check that counts has not passed.
             let unknown = (is_checked(group) && self.needs_health(group)).then_some(Health::Starting);
             match stage_of(instance, health.or(unknown), is_settled) {
-                Stage::Healthy if !self.needs_health(group) => Stage::Started,
+                Stage::Healthy if !self.needs_health(group) || is_unwell => Stage::Started,
                 stage => stage,
             }
         };

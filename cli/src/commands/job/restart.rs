@@ -325,6 +325,17 @@ async fn wait_for_replacement(
                 bail!("its replacement {} has failed", args.verbose.id(&alloc.id));
             }
         }
+        let why = retry::read(async || context.job_reasons(&stopped.job_id).await).await?;
+        // The stopped allocation may still hold the room that its replacement gets.
+        let has_ended = allocs.iter().all(|alloc| alloc.id != stopped.id || alloc.client_status.is_terminal());
+        let is_unplaced = why.groups.iter().any(|group| group.name == stopped.task_group && group.unplaced > 0);
+        if has_ended
+            && is_unplaced
+            && !allocs.iter().any(|alloc| is_successor(&alloc))
+            && !crate::env::is_called_nomad()
+        {
+            bail!("it has no replacement: {}", why.summary.text);
+        }
         options.index = meta.index;
     }
 }

@@ -75,7 +75,10 @@ impl DiffArgs {
             match scope.context.client.namespace(name, &QueryOptions::default()).await {
                 Err(error) if error.is_not_found() && declared_namespaces.contains(name) => missing.push(name.clone()),
                 Err(error) if error.is_not_found() => {
-                    bail!("there is no namespace {name:?}: orch namespace apply {name}")
+                    bail!(
+                        "there is no namespace {name:?}: {}",
+                        scope.context.in_namespace("default").command("namespace apply", &[name])
+                    )
                 }
                 Err(error) if !error.is_refusal() => return Err(error.into()),
                 Ok(_) | Err(_) => {}
@@ -204,9 +207,8 @@ pub(super) async fn delete(scope: &Scope, args: DeleteArgs) -> CommandResult {
     if !args.input.is_empty() {
         let input = args.input.read(scope, &TranslationFlags::lenient(), Occasion::Installation)?;
         for name in input.declared_namespaces {
-            terminal::err(format!(
-                "Namespace/{name} stays, because it may have other jobs: orch namespace delete {name}"
-            ));
+            let delete = scope.context.in_namespace("default").command("namespace delete", &[&name]);
+            terminal::err(format!("Namespace/{name} stays, because it may have other jobs: {delete}"));
         }
         // With -app, the files stand for a release.
         let is_deleted = |object: &Object| args.input.app.is_none() || !object.outlives_app();

@@ -20,6 +20,7 @@ use super::store::{self, Entries, Entry};
 use super::volumes;
 use crate::commands::imported::{self, secrets};
 use crate::commands::job::{diff, print_warnings};
+use crate::commands::local_data;
 use crate::context::Context;
 use crate::{retry, terminal};
 
@@ -161,7 +162,7 @@ async fn replace_intentions(context: &Context, list: &DestinationIntentions) -> 
 }
 
 async fn take_step(context: &Context, step: JobStep, entries: &mut Entries) -> anyhow::Result<Option<Followed>> {
-    let JobStep { object, phase, action, variable, rolls_out_after, .. } = step;
+    let JobStep { object, phase, action, variable, rolls_out_after, must_serve, .. } = step;
     let job = object.name.clone();
     // Only now, so that a rollout of the secrets alone cannot pass a hook.
     if let Some(variable) = variable {
@@ -185,8 +186,8 @@ async fn take_step(context: &Context, step: JobStep, entries: &mut Entries) -> a
         Action::Await => Some(Start::Earlier),
         Action::None => None,
     };
-    let start = start.or(rolls_out_after.map(Start::VersionAfter));
-    Ok(start.map(|start| Followed { context: context.clone(), job, phase, start }))
+    let start = start.or(rolls_out_after.map(Start::VersionAfter)).or(must_serve.then_some(Start::Never));
+    Ok(start.map(|start| Followed { context: context.clone(), job, phase, start, must_serve }))
 }
 
 /// Returns the evaluation, unless the cluster has had the job as it is.
@@ -219,6 +220,7 @@ async fn remove_jobs(context: &Context, jobs: &[String]) -> anyhow::Result<()> {
         }
     };
     for job in jobs {
+        local_data::of_job(context, job).await;
         deregister(job, false).await?;
     }
     for job in jobs {

@@ -10,6 +10,7 @@ use orch_model::job::JobStatus;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::output::Verbose;
+use crate::views::reasons;
 use crate::{monitor, retry, terminal};
 
 /// A job whose change has yet to end.
@@ -18,6 +19,8 @@ pub(super) struct Followed {
     pub(super) job: String,
     pub(super) phase: Phase,
     pub(super) start: Start,
+    /// Whether the command fails unless the job is well in the end.
+    pub(super) must_serve: bool,
 }
 
 pub(super) enum Start {
@@ -27,6 +30,8 @@ pub(super) enum Start {
     VersionAfter(u64),
     /// An earlier command has begun the change.
     Earlier,
+    /// Nothing changes.
+    Never,
 }
 
 pub(super) enum BatchState {
@@ -48,7 +53,7 @@ pub(super) async fn batch_state(context: &Context, name: &str) -> anyhow::Result
     } else if job.status != JobStatus::Dead {
         return Ok(BatchState::Running);
     }
-    let reasons = retry::read(async || context.client.job_reasons(name).await).await?;
+    let reasons = retry::read(async || context.job_reasons(name).await).await?;
     Ok(match reasons.health {
         Some(JobHealth::Complete | JobHealth::ScaledToZero) => BatchState::Completed,
         Some(JobHealth::Failing | JobHealth::Degraded | JobHealth::Stopped) => BatchState::Failed(reasons.summary.text),
@@ -94,6 +99,7 @@ impl Followed {
                 let Ok(changed) = tokio::time::timeout(Duration::from_secs(10), wait).await else { return Ok(None) };
                 changed?;
             }
+            Start::Never => return Ok(None),
             Start::Earlier => {}
         }
         let (evaluations, _) = client.job_evaluations(&self.job, &QueryOptions::default()).await?;
@@ -101,7 +107,7 @@ impl Followed {
     }
 }
 
-/// The exit code is the worst of `job run` for each job.
+/// The exit code is the worst of `job run` for each job, and a failure if a job is not well afterwards.
 pub(super) async fn all(jobs: &[Followed], verbose: Verbose) -> CommandResult {
     let mut worst = SUCCESS;
     for followed in jobs {
@@ -116,6 +122,20 @@ pub(super) async fn all(jobs: &[Followed], verbose: Verbose) -> CommandResult {
             return Ok(code.max(FAILURE));
         }
         worst = worst.max(code);
+    }
+    if worst != SUCCESS {
+        return Ok(worst);
+    }
+    // A deployment that has succeeded does not say that its job is still well, and an unchanged job has none.
+    for followed in jobs.iter().filter(|followed| followed.must_serve) {
+        let why = retry::read(async || followed.context.job_reasons(&followed.job).await).await?;
+        if let Some(health) = why.health.filter(|health| health.is_problem()) {
+            let next = reasons::next_step(&why.summary.command);
+            terminal::err(
+                format!("Job {} is {health}: {}\n{next}", followed.job, reasons::sentence(&why.summary)).trim_end(),
+            );
+            worst = FAILURE;
+        }
     }
     Ok(worst)
 }

@@ -112,7 +112,7 @@ impl Outcome<'_> {
         if let Some(job) = job.filter(|job| !job.waits_for.is_empty()) {
             return Ok(format!("waits for {}", job.waits_for.join(", ")));
         }
-        let reasons = match self.context.client.job_reasons(&entry.object.id.name).await {
+        let reasons = match self.context.job_reasons(&entry.object.id.name).await {
             Err(error) if error.is_not_found() => {
                 return Ok(match job {
                     None => "the hook is not due",

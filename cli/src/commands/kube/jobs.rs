@@ -28,6 +28,8 @@ pub(super) struct JobStep {
     pub(super) object: ObjectId,
     pub(super) phase: Phase,
     pub(super) is_periodic: bool,
+    /// Whether it is one of the command's objects, and runs until it is stopped.
+    pub(super) must_serve: bool,
     pub(super) action: Action,
     /// Its secrets, if they change.
     pub(super) variable: Option<Variable>,
@@ -141,10 +143,8 @@ pub(super) async fn step(
         (Some(change), ..) => Action::Submit(Box::new(change)),
         (None, BatchState::Failed(_), _) if is_hook || stub.is_some_and(has_never_run) => Action::Retry,
         (None, BatchState::Failed(cause), _) => {
-            terminal::err(format!(
-                "warning: {} has failed: {cause}. `orch job retry {name}` runs it again",
-                job.object
-            ));
+            let retry = context.command("job retry", &[name]);
+            terminal::err(format!("warning: {} has failed: {cause}. `{retry}` runs it again", job.object));
             Action::None
         }
         (None, BatchState::Running, _) if is_hook => Action::Await,
@@ -162,6 +162,7 @@ pub(super) async fn step(
         object: job.object.clone(),
         phase: job.phase,
         is_periodic: job.is_periodic,
+        must_serve: is_given && !job.runs_once && !job.is_periodic,
         action,
         variable,
         rolls_out_after,

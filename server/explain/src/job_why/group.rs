@@ -108,7 +108,14 @@ impl Group<'_> {
         let reasons = reasons.sorted();
         let weight = reasons.first().map_or(Weight::Normal, |(weight, _)| *weight);
         let report = self.report(reasons.into_iter().map(|(_, reason)| reason).collect(), holds_drain);
-        ExplainedGroup { report: GroupReasons { has_quit, ..report }, weight, health, cause, title, failing_deployment }
+        ExplainedGroup {
+            report: GroupReasons { health: Some(health), has_quit, ..report },
+            weight,
+            health,
+            cause,
+            title,
+            failing_deployment,
+        }
     }
 
     /// The title of a problem that no task has reported.
@@ -202,6 +209,7 @@ impl Group<'_> {
             counts: counts.collect(),
             reasons,
             holds_drain,
+            health: None,
             has_quit: false,
             near_misses: self
                 .unplaced
