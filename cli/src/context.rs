@@ -54,8 +54,8 @@ pub(crate) struct Context {
     /// Whether that is the owner's token, found in the file of a server on this machine.
     pub(crate) is_local_owner: bool,
     pub(crate) https: Arc<HttpsOptions>,
-    /// The flags that have chosen the cluster. The environment also holds for the next command.
-    target_flags: Vec<String>,
+    /// The value of `-address`. The environment also holds for the next command.
+    address_flag: Option<String>,
 }
 
 impl Context {
@@ -102,17 +102,15 @@ impl Context {
             let (user, password) = auth.split_once(':').unwrap_or((&auth, ""));
             client = client.with_basic_auth(user, password);
         }
-        let mut target_flags = Vec::new();
-        for (flag, value) in [("address", &options.address), ("region", &options.region)] {
-            target_flags.extend(value.iter().map(|value| format!("-{flag}={value}")));
-        }
-        Ok(Self { client, style, has_token, is_local_owner, https: Arc::new(options.https.clone()), target_flags })
+        let address_flag = options.address.clone();
+        Ok(Self { client, style, has_token, is_local_owner, https: Arc::new(options.https.clone()), address_flag })
     }
 
-    /// A command to advise, which acts on the same cluster, region and namespace as this one.
-    pub(crate) fn command(&self, verb: &str, arguments: &[String]) -> String {
-        let words: Vec<&str> = self.target_flags.iter().chain(arguments).map(String::as_str).collect();
-        orch_model::command::command(verb, &self.namespace().into(), &words)
+    /// The flags with which another command reaches the same cluster and region.
+    pub(crate) fn target_flags(&self) -> Vec<String> {
+        let region = &self.client.config().region;
+        let region = (!region.is_empty()).then(|| format!("-region={region}"));
+        self.address_flag.iter().map(|address| format!("-address={address}")).chain(region).collect()
     }
 
     /// The selected namespace, or else the default one.

@@ -8,6 +8,7 @@ mod terminal;
 
 mod output;
 
+mod advice;
 mod context;
 mod https_options;
 mod interactive;

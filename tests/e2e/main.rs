@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
+mod advice;
 mod autoscaling;
 mod backups;
 mod browser;

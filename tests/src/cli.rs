@@ -46,6 +46,10 @@ impl Cli {
         Self { address: address.to_owned() }
     }
 
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Prepares `orch` with `args`.
     pub fn command<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Command {
         let mut command = Command::new(binary());

@@ -12,7 +12,7 @@ pub fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String 
 
 /// `word` as one argument of a shell.
 pub fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_=./".contains(letter));
+    let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_=./:@".contains(letter));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 

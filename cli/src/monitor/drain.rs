@@ -91,7 +91,7 @@ async fn explain(
     let jobs: BTreeSet<_> = staying.map(|alloc| (&alloc.namespace, &alloc.job_id)).collect();
     for (namespace, job) in jobs.into_iter().take(MAX_EXPLAINED_JOBS) {
         // The token may not read the job.
-        let Ok(why) = context.in_namespace(namespace).client.job_reasons(job).await else { continue };
+        let Ok(why) = context.in_namespace(namespace).job_reasons(job).await else { continue };
         for (group, reason) in why.groups.into_iter().filter_map(|group| Some((group.name, group.holds_drain?))) {
             let before = held.insert((namespace.clone(), job.clone(), group.clone()), reason.text.clone());
             if before.as_ref() != Some(&reason.text) {
@@ -147,7 +147,7 @@ async fn warn_of_unhealthy_jobs(
     let left = allocs.iter().filter(|alloc| alloc.desired_status.is_stop() && ran.contains(&alloc.id));
     let jobs: BTreeSet<_> = left.map(|alloc| (&alloc.namespace, &alloc.job_id)).collect();
     for (namespace, job) in jobs.into_iter().take(MAX_EXPLAINED_JOBS) {
-        let Ok(why) = context.in_namespace(namespace).client.job_reasons(job).await else { continue };
+        let Ok(why) = context.in_namespace(namespace).job_reasons(job).await else { continue };
         warning(job, &why).lines().for_each(|line| say(line.to_owned()));
     }
 }

@@ -13,9 +13,8 @@ use super::{Problem, WAIT, deployment, heading, step, steps};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, NOT_PLACED, SUCCESS};
 use crate::output::Verbose;
-use crate::retry;
-use crate::terminal;
 use crate::views::{placement, reasons};
+use crate::{retry, terminal};
 
 /// Time to wait until the placed allocations run.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,7 +69,7 @@ async fn follow(context: &Context, id: &str, until: Until, verbose: Verbose) -> 
 
 /// Prints the sentence of `job why`.
 async fn explain_unplaced(context: &Context, eval: &Evaluation) {
-    let Ok(why) = context.client.job_reasons(&eval.job_id).await else { return };
+    let Ok(why) = context.job_reasons(&eval.job_id).await else { return };
     if why.groups.iter().any(|group| group.unplaced > 0) {
         steps(&format!("{}\n{}", reasons::sentence(&why.summary), reasons::next_step(&why.summary.command)));
     }

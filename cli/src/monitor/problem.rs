@@ -34,7 +34,7 @@ impl Problem {
     ///
     /// Errors count as no problem: a token may lack `read-logs`.
     pub(crate) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
-        let reasons = context.client.job_reasons(job).await.ok()?;
+        let reasons = context.job_reasons(job).await.ok()?;
         let outlook = reasons.failing_deployment;
         let is_held = reasons.groups.iter().any(|group| group.unplaced > 0 || group.stage == "waiting");
         if reasons.cause.is_none() && outlook.is_none() && !is_held {
@@ -75,7 +75,7 @@ impl Problem {
                 || alloc.deployment_status.as_ref().is_none_or(|status| status.healthy != Some(true))
         });
         let newest = failed.max_by_key(|alloc| (alloc.client_status == ClientStatus::Failed, alloc.create_index))?;
-        let stored = context.client.allocation_reasons(&newest.id).await.ok()?.cause;
+        let stored = context.allocation_reasons(&newest.id).await.ok()?.cause;
         // The result of a check is gone once its allocation has stopped.
         let cause = if stored.as_ref().is_some_and(|cause| cause.has_exited) { stored } else { seen.or(stored) }?;
         let reason = Reason { text: cause.text.clone(), command: cause.command.clone(), ..Reason::default() };

@@ -47,7 +47,7 @@ pub(super) async fn cause_of_failure(
     checks: &BTreeMap<String, CheckResult>,
 ) -> Option<Cause> {
     checks.values().find(|check| check.status == "failure")?;
-    context.client.allocation_reasons(alloc_id).await.ok()?.cause
+    context.allocation_reasons(alloc_id).await.ok()?.cause
 }
 
 fn detail(check: &CheckResult, verbose: Verbose) -> String {

@@ -19,7 +19,7 @@ pub(crate) struct AllocWhyArgs {
 
 pub(super) async fn run(context: &Context, args: AllocWhyArgs) -> CommandResult {
     let (context, alloc) = target::allocation(context, &args.allocation, false, None).await?;
-    let why = context.client.allocation_reasons(&alloc.id).await?;
+    let why = context.allocation_reasons(&alloc.id).await?;
     terminal::out(if args.format.is_requested() {
         args.format.render(&why)?
     } else {

@@ -219,7 +219,7 @@ async fn wait_for(context: &Context, job: &Job, is_reached: fn(&Instance) -> boo
         match instances_of(job, allocs).pop() {
             Some(instance) if is_reached(&instance) => return Ok(instance),
             Some(_) => {}
-            None => bail!("{}", context.client.job_reasons(job.id.as_str()).await?.summary.text),
+            None => bail!("{}", context.job_reasons(job.id.as_str()).await?.summary.text),
         }
     }
 }

@@ -91,7 +91,7 @@ impl Deployed {
             return Ok(ended);
         }
         for job in &self.jobs {
-            let groups = match retry::read(async || context.client.job_reasons(job.id.as_str()).await).await {
+            let groups = match retry::read(async || context.job_reasons(job.id.as_str()).await).await {
                 Ok(reasons) => reasons.groups,
                 // The leader has yet to write it.
                 Err(error) if error.is_not_found() => continue,
@@ -272,7 +272,7 @@ impl Instance {
             .map(CheckTiming::until_unhealthy)
             .max()?;
         // The node counts the failures of a check that has passed before.
-        match context.client.allocation_reasons(&self.alloc.id).await.ok()?.readiness {
+        match context.allocation_reasons(&self.alloc.id).await.ok()?.readiness {
             Some(AllocReadiness::Ready) => return Some(Health::Healthy),
             Some(AllocReadiness::Unhealthy) => return Some(Health::Unhealthy),
             Some(AllocReadiness::Unready) | None => {}

@@ -9,7 +9,6 @@ use anyhow::Context as _;
 use clap::{Subcommand, ValueEnum as _};
 use orch_api::gitops::{SourceSettings, SourceWriteResponse};
 use orch_model::Nanos;
-use orch_model::apps::AppKey;
 
 pub(super) use self::status::{one_line, qualified, service_table};
 use super::imported::Driver;
@@ -92,7 +91,7 @@ fn positive_duration(text: &str) -> Result<Nanos, &'static str> {
 }
 
 fn next_command(context: &Context, verb: &str, name: &str) -> String {
-    AppKey::of_source(&context.namespace().into(), name).command(verb)
+    context.command(&format!("gitops {verb}"), &[name])
 }
 
 pub(crate) async fn run(context: &Context, command: GitOpsCommand) -> CommandResult {

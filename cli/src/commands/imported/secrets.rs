@@ -6,7 +6,6 @@ use orch_api::client::QueryOptions;
 use orch_import::Secrets;
 
 use crate::context::Context;
-use crate::output::shell_word;
 use crate::retry;
 
 /// The variables that differ from the stored ones, each with the stored index. Fails if an external secret is missing.
@@ -15,10 +14,8 @@ pub(crate) async fn find_changed(context: &Context, wanted: &[Secrets]) -> anyho
     for Secrets { path, items, external } in wanted {
         let stored = read(context, path).await?;
         if let Some(key) = external.iter().find(|key| !stored.items.contains_key(*key)) {
-            bail!(
-                "the external secret {key:?} is missing: orch var put -merge {path} {}",
-                shell_word(&format!("{key}=@FILE"))
-            );
+            let put = context.command("var put", &["-merge", path, &format!("{key}=@FILE")]);
+            bail!("the external secret {key:?} is missing: {put}");
         }
         // Items of secrets that the file has dropped stay, for the instances that still run.
         let mut merged = stored.items.clone();

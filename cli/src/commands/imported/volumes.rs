@@ -92,7 +92,9 @@ pub(crate) async fn delete_host_volume(context: &Context, volume: &HostVolumeStu
     let deleted = context.client.delete_host_volume(&volume.id, false).await;
     let data = deleted.with_context(|| format!("cannot delete the volume {name:?}"))?.data.unwrap_or_default();
     Ok(match data.trashed {
-        Some(entry) => format!("Removed; to undo this: orch volume trash restore {}", short_id(&entry.volume.id)),
+        Some(entry) => {
+            format!("Removed; to undo this: {}", context.command("volume trash restore", &[short_id(&entry.volume.id)]))
+        }
         None if data.kept_path.is_empty() => "Removed".to_owned(),
         None => format!("Deregistered; its data stays in {}", data.kept_path),
     })

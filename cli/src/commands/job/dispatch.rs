@@ -89,7 +89,7 @@ async fn wait_for_end(context: &Context, id: &str) -> CommandResult {
         }
         options.index = meta.index;
     }
-    let reasons = retry::read(async || context.client.job_reasons(id).await).await?;
+    let reasons = retry::read(async || context.job_reasons(id).await).await?;
     if !reasons.has_succeeded() {
         terminal::err(format!("Job {id:?} did not complete: {}", sentence(&reasons.summary)));
         return Ok(JOB_FAILED);

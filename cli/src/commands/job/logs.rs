@@ -118,7 +118,7 @@ async fn print(past: PastLines, mut log: JobLogLines, args: &JobLogsArgs) -> any
 /// Prints the logs of one allocation: a crashed allocation, or else the newest.
 async fn show_one(context: &Context, job: &str, args: &JobLogsArgs) -> anyhow::Result<()> {
     // The token may read logs, but not the job.
-    let cause = context.client.job_reasons(job).await.ok().and_then(|reasons| reasons.cause);
+    let cause = context.job_reasons(job).await.ok().and_then(|reasons| reasons.cause);
     let (context, alloc) = match cause.filter(|cause| cause.has_exited && args.group.is_none()) {
         Some(cause) => target::allocation(context, &cause.allocation, false, None).await?,
         None => target::allocation(context, job, true, args.group.as_deref()).await?,

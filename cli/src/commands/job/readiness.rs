@@ -33,7 +33,7 @@ pub(super) async fn wait(context: &Context, job: &Job, group: &TaskGroup, id: &s
     loop {
         let (alloc, meta) = retry::read(async || context.client.allocation(id, &options).await).await?;
         options.index = meta.index;
-        let why = retry::read(async || context.client.allocation_reasons(id).await).await?;
+        let why = retry::read(async || context.allocation_reasons(id).await).await?;
         let restarts: u64 = alloc.task_states.values().map(|task| task.restarts).sum();
         let has_crashed = restarts > *first_restarts.get_or_insert(restarts) && why.cause.is_some();
         if has_crashed || !matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running) {

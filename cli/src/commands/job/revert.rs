@@ -44,7 +44,7 @@ async fn tagged(context: &Context, job: &str, tag: &str) -> anyhow::Result<u64> 
     match response.versions.iter().find(has_tag) {
         Some(job) => Ok(job.version),
         None => {
-            bail!("job {job:?} has no version with the tag {tag:?}; see `orch job history {job}`")
+            bail!("job {job:?} has no version with the tag {tag:?}; see `{}`", context.command("job history", &[job]))
         }
     }
 }

@@ -101,7 +101,7 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
     }
     let mut overview = overview(&job);
     // A server of Nomad does not explain the state.
-    let reasons = context.client.job_reasons(&found.id).await.ok();
+    let reasons = context.job_reasons(&found.id).await.ok();
     if let Some(reasons) = &reasons {
         overview
             .add_some("Health", &reasons.health.map(|health| health.to_string()).unwrap_or_default())

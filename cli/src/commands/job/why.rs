@@ -18,7 +18,7 @@ pub(crate) struct JobWhyArgs {
 
 pub(super) async fn run(context: &Context, args: JobWhyArgs) -> CommandResult {
     let found = resolve::job(context, &args.job).await?;
-    let why = context.in_namespace(&found.namespace).client.job_reasons(&found.id).await?;
+    let why = context.in_namespace(&found.namespace).job_reasons(&found.id).await?;
     terminal::out(if args.format.is_requested() {
         args.format.render(&why)?
     } else {

@@ -88,7 +88,11 @@ pub(crate) async fn run(context: &Context, args: NodeUpgradeArgs) -> CommandResu
     let request = JobRegisterRequest { job: Some(Arc::new(job)), ..JobRegisterRequest::default() };
     let registered = retry::idempotent_write(async || context.client.register_job(&request).await).await;
     let response = registered.context("cannot start the rollout")?;
-    terminal::line(format!("Upgrading to {}: `orch job status {id}` shows the progress", args.version));
+    terminal::line(format!(
+        "Upgrading to {}: `{}` shows the progress",
+        args.version,
+        context.command("job status", &[id.as_str()])
+    ));
     settle_overlaps(context, id.as_str(), &args.pool).await.context("cannot stop earlier rollouts")?;
     warn_of_nodes_left_out(context, &args.pool).await;
     follow(context, &response.eval_id, args.detach, args.verbose).await
@@ -123,7 +127,10 @@ async fn settle_overlaps(context: &Context, id: &str, pool: &str) -> anyhow::Res
                 .await?;
             terminal::line(format!("Stopped the earlier rollout {other}"));
         } else if node_pool == "all" {
-            terminal::err(format!("An earlier rollout covers these nodes, too: `orch job stop {other}` ends it"));
+            terminal::err(format!(
+                "An earlier rollout covers these nodes, too: `{}` ends it",
+                context.command("job stop", &[&other])
+            ));
         }
     }
     Ok(())

@@ -9,7 +9,7 @@ use super::lookup::{self, FoundVolume};
 use super::{Secrets, VolumeKind};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{shell_word, short_id, time_nanos};
+use crate::output::{short_id, time_nanos};
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
@@ -75,8 +75,7 @@ pub(crate) fn is_erased_by_deletion(volume: &HostVolumeStub) -> bool {
 
 /// The command that deletes a volume without a trash. `arguments` end with the volume.
 pub(crate) fn erasing_command(context: &Context, namespace: &str, arguments: &[String]) -> String {
-    let arguments: Vec<String> = arguments.iter().map(|argument| shell_word(argument)).collect();
-    format!("orch volume delete -now {}{}", scope_flags(context, namespace), arguments.join(" "))
+    context.in_namespace(namespace).command("volume delete -now", arguments)
 }
 
 fn require_now(context: &Context, namespace: &str, args: &VolumeDeleteArgs) -> anyhow::Result<()> {
@@ -99,17 +98,6 @@ fn require_now(context: &Context, namespace: &str, args: &VolumeDeleteArgs) -> a
 }
 
 /// The flags with which another command finds a volume of `namespace`, each followed by a space.
-fn scope_flags(context: &Context, namespace: &str) -> String {
-    let mut flags = String::new();
-    if let Some(region) = Some(&context.client.config().region).filter(|region| !region.is_empty()) {
-        flags += &format!("-region {} ", shell_word(region));
-    }
-    if namespace != "default" {
-        flags += &format!("-namespace {} ", shell_word(namespace));
-    }
-    flags
-}
-
 fn fate_of_data(
     context: &Context,
     volume: &HostVolumeStub,
@@ -119,11 +107,11 @@ fn fate_of_data(
     let is_built_in = matches!(volume.plugin_id.as_str(), HostVolume::MKDIR | HostVolume::LOOP);
     match data {
         Some(DeletedVolumeData { trashed: Some(entry), .. }) => {
-            let flags = scope_flags(context, &volume.namespace);
+            let restore =
+                context.in_namespace(&volume.namespace).command("volume trash restore", &[short_id(&entry.volume.id)]);
             format!(
-                "Its data is in the trash until {}, unless the node runs out of room. To undo this: orch volume trash restore {flags}{}",
-                time_nanos(entry.expire_time),
-                short_id(&entry.volume.id)
+                "Its data is in the trash until {}, unless the node runs out of room. To undo this: {restore}",
+                time_nanos(entry.expire_time)
             )
         }
         Some(data) if !data.kept_path.is_empty() => {
