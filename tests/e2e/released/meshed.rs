@@ -40,6 +40,11 @@ fn the_data_directory_keeps_the_mesh_imports_sources_and_notifiers() {
     assert_eq!(allocs_with_status(&api, "running"), MESHED.known_allocs());
     assert_eq!(api.get("/v1/service/api").unwrap()[0]["MeshIP"], MESHED.known("api_instance"));
     assert_ne!(api.get("/v1/gitops/source/shop").unwrap()["Status"], "paused");
+    // Applications need the newest rules. The server raises them within a second of its election.
+    wait_for("the rules are raised", SOON, || {
+        anyhow::ensure!(server.log().contains("raised rules version"), "they are the release's");
+        Ok(())
+    });
     check_removal(&server);
 }
 
