@@ -28,6 +28,11 @@ struct Commit {
 pub(crate) struct Repository(Vec<Commit>);
 
 impl Repository {
+    /// The ID of the newest commit.
+    pub(crate) fn head(&self) -> Option<String> {
+        Some(self.0.len().checked_sub(1)?.to_string())
+    }
+
     pub(crate) fn folder_of(&self, commit: &str, job: &JobKey) -> Option<&'static str> {
         Some(self.0[commit.parse::<usize>().ok()?].jobs.get(job.job_id.as_str())?.0)
     }

@@ -206,7 +206,7 @@ pub(crate) fn disk_is_deleted(cluster: &mut Cluster, volume: &CsiVolume) {
 /// Checks the invariants of a settled cluster.
 pub(crate) fn settled(cluster: &mut Cluster) {
     let now = cluster.now().wall;
-    let Cluster { state, clients, leader, ledger, .. } = cluster;
+    let Cluster { state, clients, leader, ledger, repository, .. } = cluster;
     consistent_state::check(state);
     evaluations_end::check(state, leader);
     deployments_end::check(state);
@@ -216,7 +216,7 @@ pub(crate) fn settled(cluster: &mut Cluster) {
     stopped_allocs_end::check(state);
     nodes_run_desired_allocs::check(state, clients);
     reasons::check(state, now);
-    problems::check(state, clients, now);
+    problems::check(state, clients, repository, now);
     ledger.messages.check(state);
     ledger.deletions.check_listed(&ledger.volumes, clients, state);
     std::mem::take(&mut ledger.forecast).check(state);

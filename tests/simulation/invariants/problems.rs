@@ -1,18 +1,21 @@
-//! At rest, each service runs as often as its job says, or a problem names it. A service that does is no problem.
+//! At rest, each service, batch job, node, volume and source is as wanted, or a problem names it. One that is, is no problem.
 //!
-//! The processes on the simulated machines decide, not the state's opinion of them.
+//! The simulated machines and the repository decide, not the state's opinion of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::{JobType, TaskGroup};
 use orch_model::notify::Alert;
-use orch_model::{Job, Timestamp};
+use orch_model::{Allocation, Job, Timestamp};
 use orch_state::State;
 
+use crate::cluster::Repository;
 use crate::node::{AllocRun, Client};
 
-pub(super) fn check(state: &State, clients: &[Client], now: Timestamp) {
+pub(super) fn check(state: &State, clients: &[Client], repository: &Repository, now: Timestamp) {
     let problems = orch_notify::survey(state, now);
     let machines = || clients.iter().filter(|client| !client.is_lost);
     let processes: Vec<&AllocRun> =
@@ -29,6 +32,69 @@ pub(super) fn check(state: &State, clients: &[Client], now: Timestamp) {
     for client in clients.iter().filter(|client| state.node(&client.node_id).is_some()) {
         let listed = find(&problems, "NodeLost", "", &client.node_id.to_string());
         assert_eq!(listed.is_some(), client.is_lost, "node {} has the problem {listed:?}", client.number);
+    }
+    for client in machines() {
+        let listed = find(&problems, "DiskFull", "", &client.node_id.to_string());
+        assert_eq!(listed.is_some(), client.has_full_disk, "node {} has the problem {listed:?}", client.number);
+    }
+    check_batch_jobs(state, clients, &problems);
+    check_volumes(state, clients, &problems);
+    check_sources(state, repository, &problems);
+    // The world has none of these faults at rest.
+    let unfounded =
+        ["ServerAbsent", "DriverUnhealthy", "BackupFailed", "NotifierFailed", "NodeDraining", "DeploymentHeld"];
+    let listed = problems.iter().find(|alert| unfounded.contains(&&*alert.kind));
+    assert!(listed.is_none(), "all is as wanted, but there is the problem {listed:?}");
+}
+
+/// The last process of each instance decides. Nodes forget collected allocations, so not every job can be judged.
+fn check_batch_jobs(state: &State, clients: &[Client], problems: &[Alert]) {
+    let runs: BTreeMap<_, _> =
+        clients.iter().filter(|client| !client.is_lost).flat_map(|client| &client.runs).collect();
+    let jobs = state.jobs().map(|row| &row.job).filter(|job| job.kind() == Some(JobType::Batch));
+    for job in jobs.filter(|job| !job.stop && !job.is_template() && job.parent_id.is_empty()) {
+        let key = job.key();
+        let is_current = |alloc: &&Arc<Allocation>| {
+            alloc.job.version_key() == job.version_key() && state.is_latest(alloc) && !alloc.desired.is_stop()
+        };
+        let ends: Vec<_> =
+            state.allocs_of_job(&key).filter(is_current).map(|alloc| Some(runs.get(&alloc.id)?.status)).collect();
+        let wanted: i64 = job.task_groups.iter().map(|group| group.count).sum();
+        let listed = find(problems, "JobUnhealthy", job.namespace.as_str(), job.id.as_str());
+        if ends.contains(&Some(ClientStatus::Failed)) {
+            assert!(listed.is_some(), "{key} has failed, and no problem names it");
+        } else if i64::try_from(ends.len()) == Ok(wanted) && ends.iter().all(|end| *end == Some(ClientStatus::Complete))
+        {
+            let has_time_limit = job.task_groups.iter().any(|group| group.max_run_duration.is_some());
+            assert!(listed.is_none() || has_time_limit, "{key} has done its work, but has the problem {listed:?}");
+        }
+    }
+}
+
+/// A lost machine stands for its volumes, until its node is purged.
+fn check_volumes(state: &State, clients: &[Client], problems: &[Alert]) {
+    for volume in state.host_volumes().filter(|volume| !volume.deleting) {
+        let machine = clients.iter().find(|client| client.node_id == volume.node_id && !client.is_lost);
+        if machine.is_none() && state.node(&volume.node_id).is_some() {
+            continue;
+        }
+        let exists = machine.is_some_and(|machine| machine.volumes.contains_key(&volume.id));
+        let listed = find(problems, "VolumeUnavailable", volume.namespace.as_str(), &volume.id.to_string());
+        assert_eq!(listed.is_none(), exists, "volume {} has the problem {listed:?}", volume.id);
+    }
+}
+
+/// A source that no user has paused runs the newest commit.
+fn check_sources(state: &State, repository: &Repository, problems: &[Alert]) {
+    let Some(head) = repository.head() else { return };
+    for source in state.sources() {
+        let key = &source.key;
+        let listed = find(problems, "SourceFailed", key.namespace.as_str(), &key.name);
+        if source.is_paused && !source.is_paused_by_restore {
+            assert!(listed.is_none(), "a user has paused source {key}, but it has the problem {listed:?}");
+        } else if source.is_paused || source.applied_commit() != head {
+            assert!(listed.is_some(), "source {key} does not follow its repository, and no problem names it");
+        }
     }
 }
 
