@@ -53,6 +53,7 @@ pub(super) async fn keep_ingress(
         on_traffic,
         open_relay,
         load: client.load_reports(),
+        faults: client.ingress_faults(),
     };
     tokio::join!(keeper.run(), client.follow_ingress_secrets(&sender));
 }

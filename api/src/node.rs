@@ -497,7 +497,7 @@ pub struct NodeUpdateResponse {
 /// Something that is wrong with the machine of a node.
 #[derive(Debug, Clone, PartialEq, Eq, GoJson)]
 pub struct NodeCondition {
-    /// `disk_full`, `disk_low`, `wrong_clock` or `unenforced`.
+    /// Such as `disk_full`, `wrong_clock` or `proxy_down`.
     pub kind: String,
     /// What is wrong, as a sentence.
     pub text: String,

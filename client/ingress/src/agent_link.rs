@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use orch_api::ingress::IngressSecrets;
 use orch_proxy::link::{Link, receive_if_linked};
 use orch_proxy::meter::Meters;
+use orch_proxy::unreachable;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -109,8 +110,8 @@ pub(crate) async fn follow(
                    }
                    () = sleep_until(next_report), if agent.is_some() => {
                        next_report = Instant::now() + REPORT_INTERVAL;
-                       let traffic = traffic.take();
-                       if !traffic.is_empty() && !report(&mut agent, &Report { traffic, ..Report::default() }).await {
+                       let news = Report { traffic: traffic.take(), unreachable: unreachable::list(), ..Report::default() };
+                       if news != Report::default() && !report(&mut agent, &news).await {
                            agent = None;
                        }
                        continue;

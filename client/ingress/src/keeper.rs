@@ -12,7 +12,7 @@ use orch_ingress_tags::{ask_for_ingress, forward_auth_address};
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::{HeldHost, ServiceRegistration};
 use orch_model::timeline::GroupRequests;
-use orch_proxy::child::{ChildKeeper, Launcher};
+use orch_proxy::child::{ChildFaults, ChildKeeper, Launcher};
 use orch_proxy::dispatch::HOLD_TIMEOUT;
 use orch_proxy::link::{Link, receive_if_linked};
 use tokio::net::UnixStream;
@@ -58,6 +58,7 @@ pub struct Keeper {
     pub open_relay: Box<dyn Fn() -> std::io::Result<OwnedFd> + Send + Sync>,
     /// Takes reports for the leader.
     pub load: mpsc::Sender<Load>,
+    pub faults: Arc<ChildFaults>,
 }
 
 impl std::fmt::Debug for Keeper {
@@ -186,7 +187,8 @@ impl Keeper {
         // Copies of the proxy's sockets, which keep its ports open if it crashes.
         let mut sockets = Vec::new();
         let mut auth_services = FollowedAuthServices::default();
-        let mut child = ChildKeeper::new(self.launcher.as_ref(), "the proxy for ingress", &self.config);
+        let mut child =
+            ChildKeeper::new(self.launcher.as_ref(), "the proxy for ingress", &self.config, Arc::clone(&self.faults));
         loop {
             changes.mark_unchanged();
             losses.mark_unchanged();
@@ -241,6 +243,9 @@ impl Keeper {
         if !report.traffic.is_empty() {
             let by_group = report.traffic.iter().filter_map(Series::to_group_requests).collect();
             (self.on_traffic)(report.traffic.into_iter().filter_map(Series::into_route_requests).collect(), by_group);
+        }
+        if !report.unreachable.is_empty() {
+            self.faults.report_unreachable(report.unreachable, |service| self.catalog.look_up_with_scoped(service));
         }
         if let Some(traffic) = report.metered {
             // Without a server, nothing could act on it.

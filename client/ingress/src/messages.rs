@@ -10,6 +10,7 @@ use orch_api::usage::RouteRequests;
 use orch_model::load::{MeteredService, ServiceTraffic};
 use orch_model::service::{HeldHost, ServiceRegistration};
 use orch_model::timeline::{GroupId, GroupRequests, Latencies};
+use orch_proxy::unreachable::UnreachableInstance;
 use serde::{Deserialize, Serialize};
 
 /// Messages that each side reads before it handles them. An update can hold all services of the cluster.
@@ -54,6 +55,8 @@ pub(crate) struct Report {
     pub(crate) warnings: Option<BTreeSet<String>>,
     /// The requests since the last report.
     pub(crate) traffic: Vec<Series>,
+    /// The instances to which it cannot connect.
+    pub(crate) unreachable: Vec<UnreachableInstance>,
     /// A report for the leader.
     pub(crate) metered: Option<Vec<ServiceTraffic>>,
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::connect::{Dialer, InstanceStream, Remote, STREAM_LOST_AFTER, SendError};
 use crate::meter::{Metered, MeteredInstance, MeteredRequest};
+use crate::unreachable::UnreachableInstance;
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -31,6 +32,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Backend {
     pub id: String,
+    /// Empty for a call to the address of an allocation.
+    pub(crate) service: String,
     /// The value of sticky cookies. Visitors should not learn names of jobs and allocations from it.
     pub cookie: String,
     /// `host:port`.
@@ -49,6 +52,7 @@ pub struct Backend {
     split: Option<u8>,
     open: AtomicUsize,
     refusals: AtomicU32,
+    pub(crate) is_probed: AtomicBool,
     paused_until: Mutex<Option<Instant>>,
     /// Failed responses in a row.
     failures: AtomicU32,
@@ -74,6 +78,7 @@ impl Backend {
         let own_share = || orch_ingress_tags::canary_share(&instance.meta).ok().flatten();
         Self {
             id: instance.id.clone(),
+            service: instance.service_name.clone(),
             cookie: BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(&instance.id)[..12]),
             address,
             mesh_endpoint: instance.mesh_endpoint.clone(),
@@ -159,16 +164,26 @@ impl Backend {
     /// Ends the pause of an instance that has answered.
     pub(crate) fn mark_healthy(&self) {
         // Checked first, so that requests to a healthy instance take no lock.
-        if self.refusals.load(Ordering::Relaxed) > 0 {
+        if self.has_refused() {
             self.refusals.store(0, Ordering::Relaxed);
             *self.paused_until.lock() = None;
         }
     }
 
+    /// Whether it has refused a connection since it has last answered a request.
+    pub(crate) fn has_refused(&self) -> bool {
+        self.refusals.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn as_unreachable(&self) -> UnreachableInstance {
+        let is_linked = self.dialer.is_some() && !self.mesh_endpoint.is_empty();
+        let address = if is_linked { &self.mesh_endpoint } else { &self.address };
+        UnreachableInstance { service: self.service.clone(), id: self.id.clone(), address: address.clone() }
+    }
+
     fn is_paused(&self) -> bool {
-        let has_refused = self.refusals.load(Ordering::Relaxed) > 0
-            && self.paused_until.lock().is_some_and(|until| until > Instant::now());
-        has_refused || self.is_ejected()
+        let is_resting = self.has_refused() && self.paused_until.lock().is_some_and(|until| until > Instant::now());
+        is_resting || self.is_ejected()
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::backend::{Backend, OpenRequest, choose};
 use crate::meter::{Metered, MeteredRequest};
+use crate::unreachable;
 
 /// How long a request is held for a service that sleeps, or whose only instance is being replaced.
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -144,7 +145,11 @@ pub async fn dispatch<D: Dispatch>(request: &mut D) -> Result<D::Answer, D::Erro
                 }
                 Err(FailedAttempt::Rejected(error)) if is_last => return Err(error),
                 Err(FailedAttempt::Closed(error)) if is_last && !has_awaited_instance => return Err(error),
-                Err(FailedAttempt::Refused | FailedAttempt::Rejected(_) | FailedAttempt::Closed(_)) => backend.pause(),
+                Err(FailedAttempt::Refused) => {
+                    backend.pause();
+                    unreachable::watch(&backend);
+                }
+                Err(FailedAttempt::Rejected(_) | FailedAttempt::Closed(_)) => backend.pause(),
                 // Only once: the request itself may be what ends the instance.
                 Err(FailedAttempt::Repeatable(_)) if !was_repeated => was_repeated = true,
                 Err(FailedAttempt::Repeatable(error) | FailedAttempt::Final(error)) => return Err(error),

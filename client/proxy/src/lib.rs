@@ -27,6 +27,7 @@ pub mod mesh;
 pub mod meter;
 pub mod response;
 pub mod transport;
+pub mod unreachable;
 
 pub use self::address::AddressPolicy;
 

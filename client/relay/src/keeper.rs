@@ -14,7 +14,7 @@ use orch_model::AllocId;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::mesh::{MeshRecord, MeshTopic, RendezvousRequest};
 use orch_model::timeline::GroupRequests;
-use orch_proxy::child::{ChildKeeper, Launcher};
+use orch_proxy::child::{ChildFaults, ChildKeeper, Launcher};
 use orch_proxy::link::Link;
 use orch_tls::MeshTrust;
 use tokio::sync::{mpsc, watch};
@@ -79,12 +79,14 @@ pub struct Keeper {
     pub host: Arc<dyn RelayHost>,
     /// Takes reports for the leader.
     pub load: mpsc::Sender<Load>,
+    pub faults: Arc<ChildFaults>,
 }
 
 impl Keeper {
     /// Runs until the future is dropped. The relay runs on then.
     pub async fn run(mut self, launcher: &dyn Launcher) {
-        let mut child = ChildKeeper::new(launcher, "the relay for group networks", &self.config);
+        let mut child =
+            ChildKeeper::new(launcher, "the relay for group networks", &self.config, Arc::clone(&self.faults));
         let mut metrics = MeshMetrics::new();
         loop {
             if self.is_idle() {
@@ -190,7 +192,11 @@ impl Keeper {
                         });
                     }
                     RelayMessage::Answer(number, answer) => drop(replies.remove(&number).map(|reply| reply.send(answer))),
-                    RelayMessage::Calls(reports) => self.record(reports, metrics),
+                    RelayMessage::Calls(reports, unreachable) => {
+                        self.record(reports, metrics);
+                        let catalog = &self.sources.catalog;
+                        self.faults.report_unreachable(unreachable, |service| catalog.look_up_with_scoped(&service.to_ascii_lowercase()));
+                    }
                     RelayMessage::Denied(alloc, message) => self.host.add_event(alloc, message),
                 },
                 () = tokio::time::sleep(LINGER), if is_idle => return Ok(()),

@@ -29,6 +29,8 @@ mod process;
 mod serving;
 mod traffic;
 
+pub use orch_proxy::child::ChildFaults;
+
 pub use orch_proxy::AddressPolicy;
 
 pub use self::credentials::{Credentials, IssuedCertificate};

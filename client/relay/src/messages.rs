@@ -13,6 +13,7 @@ use orch_model::ids::Secret;
 use orch_model::load::{MeteredService, ServiceTraffic};
 use orch_model::mesh::{CheckStep, RendezvousOrder, RendezvousRequest, RendezvousToken};
 use orch_proxy::AddressPolicy;
+use orch_proxy::unreachable::UnreachableInstance;
 use orch_tls::MeshTrust;
 use serde::{Deserialize, Serialize};
 
@@ -98,8 +99,8 @@ pub(crate) enum RelayMessage {
     NodeAddress(String),
     /// Pass this report on to the leader.
     Traffic(Vec<ServiceTraffic>),
-    /// The calls since the last report.
-    Calls(Vec<EdgeReport>),
+    /// The calls since the last report, and the instances to which it cannot connect.
+    Calls(Vec<EdgeReport>, Vec<UnreachableInstance>),
     /// Show this sentence among the events of an allocation.
     Denied(AllocId, String),
     Answer(u64, Answer),

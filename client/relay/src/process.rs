@@ -10,9 +10,9 @@ use std::time::Duration;
 use orch_catalog::Interest;
 use orch_model::AllocId;
 use orch_model::mesh::{MeshTopic, RendezvousOrder, RendezvousToken};
-use orch_proxy::child;
 use orch_proxy::link::Link;
 use orch_proxy::meter::Meters;
+use orch_proxy::{child, unreachable};
 use orch_tls::WorkloadCertificate;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::UnixListener;
@@ -172,9 +172,9 @@ impl Relay {
                     self.open_rendezvous.insert(request.token, reply);
                     RelayMessage::Rendezvous(request)
                 }
-                _ = reports.tick(), if !self.members.is_empty() => match context.traffic.take() {
-                    calls if calls.is_empty() => continue,
-                    calls => RelayMessage::Calls(calls),
+                _ = reports.tick(), if !self.members.is_empty() => match (context.traffic.take(), unreachable::list()) {
+                    (calls, unreachable) if calls.is_empty() && unreachable.is_empty() => continue,
+                    (calls, unreachable) => RelayMessage::Calls(calls, unreachable),
                 },
             };
             if agent.send(&message, &[]).await.is_err() {

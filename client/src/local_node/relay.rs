@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use orch_model::AllocId;
 use orch_model::mesh::RendezvousRequest;
 use orch_model::timeline::GroupRequests;
-use orch_relay::{Keeper, RelayConfig, RelayHost};
+use orch_relay::{ChildFaults, Keeper, RelayConfig, RelayHost};
 
 use super::Handle;
 use crate::services::catalogue::dns_sources;
@@ -31,7 +31,13 @@ impl Handle {
             handle: networks.relay.clone(),
             host: Arc::new(self.clone()),
             load: self.load_reports(),
+            faults: Arc::clone(&networks.relay_faults),
         }
+    }
+
+    /// Takes the faults of the ingress, which become conditions of the node.
+    pub fn ingress_faults(&self) -> Arc<ChildFaults> {
+        Arc::clone(&self.context.networks.ingress_faults)
     }
 
     /// Makes the ingress a caller in the mesh, and returns its socket to the relay.

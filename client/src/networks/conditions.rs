@@ -13,6 +13,24 @@ impl Networks {
         let mut conditions: Vec<_> =
             closed.map(|text| NodeCondition { kind: ConditionKind::MeshPortClosed, text }).collect();
         conditions.extend(self.overlap(node).map(|text| NodeCondition { kind: ConditionKind::MeshOverlap, text }));
+        conditions.extend(self.proxy_conditions());
+        conditions
+    }
+
+    fn proxy_conditions(&self) -> Vec<NodeCondition> {
+        let mut conditions = Vec::new();
+        for (name, faults) in [("ingress", &self.ingress_faults), ("relay of the mesh", &self.relay_faults)] {
+            if let Some(error) = faults.failure() {
+                let text = format!("Its {name} does not work: {error}");
+                conditions.push(NodeCondition { kind: ConditionKind::ProxyDown, text });
+            }
+            let addresses = faults.unreachable();
+            let Some(first) = addresses.first() else { continue };
+            let more = if addresses.len() > 1 { " and others" } else { "" };
+            let text =
+                format!("Its {name} cannot connect to a ready instance at {first}{more}: a firewall may drop that");
+            conditions.push(NodeCondition { kind: ConditionKind::Unreachable, text });
+        }
         conditions
     }
 

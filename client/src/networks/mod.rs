@@ -23,7 +23,7 @@ use orch_model::job::DnsConfig;
 use orch_model::mesh::{INGRESS_MEMBER, MeshCluster, MeshIdentity};
 use orch_model::node::NodeDescription;
 use orch_network::{Bridge, FirewallWatch, FurtherAddresses, cni, namespace};
-use orch_relay::{Duties, RelayHandle};
+use orch_relay::{ChildFaults, Duties, RelayHandle};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -48,6 +48,8 @@ type Drivers = BTreeMap<String, Arc<dyn Driver>>;
 /// The networks of this node's allocations.
 #[derive(Debug)]
 pub(crate) struct Networks {
+    pub(crate) ingress_faults: Arc<ChildFaults>,
+    pub(crate) relay_faults: Arc<ChildFaults>,
     bridge: Arc<Bridge>,
     bridge_name: String,
     further_addresses: FurtherAddresses,
@@ -119,6 +121,8 @@ impl Networks {
         let leftovers = allocs_in(&dir).chain(records.keys().copied()).filter(|id| !stored.allocs.contains_key(id));
         let node_ports_file = config.state_dir.join(node_ports::NODE_PORTS_FILE);
         let networks = Self {
+            ingress_faults: Arc::default(),
+            relay_faults: Arc::default(),
             bridge: Arc::new(bridge),
             bridge_name: config.bridge.name.clone(),
             further_addresses: config.bridge.further_addresses,

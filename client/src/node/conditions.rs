@@ -13,6 +13,7 @@ use orch_model::units::MebiBytes;
 use tracing::{info, warn};
 
 use super::DescriptionSender;
+use super::read_only_disks::ReadOnlyDisks;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::networks::Networks;
@@ -32,6 +33,7 @@ pub(crate) struct Conditions {
     clock: Clock,
     /// By device.
     shortages: BTreeMap<u64, Shortage>,
+    read_only: ReadOnlyDisks,
     is_clock_wrong: bool,
 }
 
@@ -42,6 +44,7 @@ impl Conditions {
             measures_capacity: config.disk_free.is_none() && config.disk_total.is_none(),
             clock,
             shortages: BTreeMap::new(),
+            read_only: ReadOnlyDisks::default(),
             is_clock_wrong: false,
         }
     }
@@ -91,6 +94,7 @@ impl Conditions {
         mut conditions: Vec<NodeCondition>,
     ) -> (Vec<NodeCondition>, MebiBytes) {
         conditions.extend(self.disks(node));
+        conditions.extend(self.read_only.measure(&self.dirs, node));
         conditions.extend(self.wrong_clock());
         for (driver, info) in node.drivers.iter().filter(|(_, info)| info.healthy) {
             if let Some(limits) = info.attributes.get(&Fingerprint::unenforced_attribute(driver)) {
@@ -174,10 +178,16 @@ mod tests {
     #[tokio::test]
     async fn a_wrong_clock_and_a_limit_that_is_not_enforced_are_named_while_they_last() {
         let clock = Clock::start();
-        let dirs = Default::default();
+        let (dirs, read_only) = Default::default();
         let shortages = BTreeMap::new();
-        let mut conditions =
-            Conditions { dirs, measures_capacity: false, clock: clock.clone(), shortages, is_clock_wrong: false };
+        let mut conditions = Conditions {
+            dirs,
+            measures_capacity: false,
+            clock: clock.clone(),
+            shortages,
+            read_only,
+            is_clock_wrong: false,
+        };
         let mut node = NodeDescription::default();
         let attributes = [(Fingerprint::unenforced_attribute("docker"), "memory".to_owned())].into();
         node.drivers.insert("docker".into(), DriverInfo { attributes, healthy: true, ..DriverInfo::default() });

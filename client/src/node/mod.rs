@@ -17,6 +17,7 @@ pub(crate) mod gc;
 pub(crate) mod host_stats;
 pub(crate) mod identity;
 pub(crate) mod metadata;
+mod read_only_disks;
 pub(crate) mod vaults;
 pub(crate) mod volumes;
 

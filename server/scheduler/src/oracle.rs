@@ -359,7 +359,7 @@ impl<'a> Cluster<'a> {
             return None;
         }
         let is_penalised = previous.is_some_and(|previous| failed_on(previous, node.id))
-            || node.described.conditions.iter().any(|condition| !condition.kind.is_of_mesh())
+            || node.described.conditions.iter().any(|condition| condition.kind.affects_placement())
             || self.suspects.contains(&node.id);
         let pool = self.state.job(&query.plan.job.job).map_or("", |job| &job.node_pool);
         let fit = fit(self.state.algorithm_of(pool), used, node.capacity());

@@ -388,7 +388,7 @@ impl UsageView {
         let id = self.claim_row(node.id);
         let Some(row) = self.row_mut(id) else { return };
         row.ready = node.is_ready();
-        row.is_impaired = node.described.conditions.iter().any(|condition| !condition.kind.is_of_mesh());
+        row.is_impaired = node.described.conditions.iter().any(|condition| condition.kind.affects_placement());
         row.has_full_disk = node.described.has_full_disk();
         row.capacity = node.capacity();
         row.max_allocs = node.described.max_allocs;

@@ -17,6 +17,8 @@ pub enum ConditionKind {
     /// A disk has no room or no inodes left. The node gets no new allocations.
     DiskFull,
     DiskLow,
+    /// A disk of the agent or of a volume takes no writes.
+    DiskReadOnly,
     /// The clock differs from the cluster's time.
     WrongClock,
     /// The host cannot enforce a limit of tasks.
@@ -25,6 +27,10 @@ pub enum ConditionKind {
     MeshOverlap,
     /// A firewall or another program keeps connections from the mesh's port, or from a node port.
     MeshPortClosed,
+    /// The ingress or the relay does not run.
+    ProxyDown,
+    /// The ingress or the relay cannot connect to an instance that is ready.
+    Unreachable,
 }
 
 impl ConditionKind {
@@ -33,18 +39,26 @@ impl ConditionKind {
         match self {
             Self::DiskFull => "disk_full",
             Self::DiskLow => "disk_low",
+            Self::DiskReadOnly => "disk_read_only",
             Self::WrongClock => "wrong_clock",
             Self::Unenforced => "unenforced",
             Self::MeshOverlap => "mesh_overlap",
             Self::MeshPortClosed => "mesh_port_closed",
+            Self::ProxyDown => "proxy_down",
+            Self::Unreachable => "unreachable",
         }
     }
 
     /// Whether it harms only the mesh, so that it is no problem for other work.
     pub const fn is_of_mesh(self) -> bool {
+        matches!(self, Self::MeshOverlap | Self::MeshPortClosed)
+    }
+
+    /// Whether the scheduler prefers other nodes.
+    pub const fn affects_placement(self) -> bool {
         match self {
-            Self::DiskFull | Self::DiskLow | Self::WrongClock | Self::Unenforced => false,
-            Self::MeshOverlap | Self::MeshPortClosed => true,
+            Self::DiskFull | Self::DiskLow | Self::DiskReadOnly | Self::WrongClock | Self::Unenforced => true,
+            Self::MeshOverlap | Self::MeshPortClosed | Self::ProxyDown | Self::Unreachable => false,
         }
     }
 }

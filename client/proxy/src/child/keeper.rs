@@ -1,12 +1,15 @@
 //! The agent's side of a child process: starts it, connects to it, and replaces it.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use serde::Serialize;
 use tokio::net::UnixStream;
 use tracing::{info, warn};
+
+use super::ChildFaults;
 
 /// Pause after a child has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -59,12 +62,18 @@ pub struct ChildKeeper<'a> {
     /// The configuration as JSON, or why it cannot be written so.
     config: Result<String, String>,
     is_failing: bool,
+    faults: Arc<ChildFaults>,
 }
 
 impl<'a> ChildKeeper<'a> {
-    pub fn new(launcher: &'a dyn Launcher, name: &'static str, config: &impl Serialize) -> Self {
+    pub fn new(
+        launcher: &'a dyn Launcher,
+        name: &'static str,
+        config: &impl Serialize,
+        faults: Arc<ChildFaults>,
+    ) -> Self {
         let config = serde_json::to_string(config).map_err(|error| error.to_string());
-        Self { launcher, name, config, is_failing: false }
+        Self { launcher, name, config, is_failing: false, faults }
     }
 
     /// Connects to the child, which is started if need be.
@@ -101,6 +110,8 @@ impl<'a> ChildKeeper<'a> {
         let is_first = !std::mem::replace(&mut self.is_failing, true);
         if is_first {
             warn!(error, "{} does not work", self.name);
+        } else {
+            self.faults.report_failure(error);
         }
         tokio::time::sleep(if is_first { RETRY_DELAY } else { FAILURE_DELAY }).await;
     }
@@ -142,7 +153,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_killed_proxy_is_started_again_as_soon_as_its_end_is_known_and_only_once() {
         let launcher = LateLauncher::default();
-        assert!(ChildKeeper::new(&launcher, "the proxy", &()).connect().await.is_err());
+        assert!(ChildKeeper::new(&launcher, "the proxy", &(), Arc::default()).connect().await.is_err());
         assert_eq!(launcher.calls.into_inner(), 3);
     }
 }

@@ -38,8 +38,8 @@ use crate::node::identity::Identity;
 const START_TIMEOUT: Duration = Duration::from_millis(30);
 /// Timeout of a driver's fingerprint, after which the driver counts as unhealthy.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Fingerprint interval of healthy drivers.
-const HEALTHY_INTERVAL: Duration = Duration::from_secs(30);
+/// Fingerprint interval of healthy drivers. With a longer one, the message about a hung engine would take over two minutes.
+const HEALTHY_INTERVAL: Duration = Duration::from_secs(20);
 /// Fingerprint interval of unhealthy drivers. It is short because jobs may be waiting for them.
 const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(2);
 

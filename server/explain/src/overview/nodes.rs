@@ -93,7 +93,7 @@ pub(super) fn node_problem(node: &Node, state: &str, text: String) -> ClusterPro
     }
 }
 
-/// One problem for the disks of a node, one for its clock, one for its limits, and one for the mesh if that is used there.
+/// One problem for each kind of alert. The conditions of the mesh count only if that is used there.
 fn condition_problems(state: &State, node: &Node) -> Vec<(Severity, ClusterProblem)> {
     let mut problems: Vec<(Severity, ClusterProblem)> = Vec::new();
     for NodeCondition { kind, text } in &node.described.conditions {
@@ -103,6 +103,9 @@ fn condition_problems(state: &State, node: &Node) -> Vec<(Severity, ClusterProbl
         let (severity, title, effect) = match kind {
             ConditionKind::DiskFull => (Severity::FullDisk, "Disk is full", ", so the node gets no new allocations"),
             ConditionKind::DiskLow => (Severity::LowDisk, "Disk is nearly full", ""),
+            ConditionKind::DiskReadOnly => (Severity::ReadOnlyDisk, "Disk is read-only", ""),
+            ConditionKind::ProxyDown => (Severity::FailedProxy, "A proxy does not work", ""),
+            ConditionKind::Unreachable => (Severity::UnreachableInstance, "Instances cannot be reached", ""),
             ConditionKind::WrongClock => (Severity::WrongClock, "Clock is wrong", ""),
             ConditionKind::Unenforced => (Severity::Unenforced, "Limits are not enforced", ""),
             ConditionKind::MeshOverlap => (Severity::ImpairedMesh, "The mesh hides a network", ""),

@@ -10,6 +10,10 @@ pub enum Severity {
     AbsentServer,
     /// The engine of running tasks does not answer.
     UnhealthyDriver,
+    ReadOnlyDisk,
+    /// The ingress or the relay of a node.
+    FailedProxy,
+    UnreachableInstance,
     /// Tokens that were deleted in the authoritative region stay valid meanwhile.
     Replication,
     /// Requests need no token.
@@ -20,6 +24,8 @@ pub enum Severity {
     DegradedJob,
     WaitingJob,
     UnservedRoute,
+    /// It gets no readings.
+    BlindAutoscaler,
     /// The first in line has kept room idle for an hour, and gained none.
     StalledReservation,
     ExpiringCertificate,
@@ -62,6 +68,10 @@ impl Severity {
             Self::Replication => "ReplicationFailed",
             Self::FailingJob | Self::DegradedJob | Self::WaitingJob => "JobUnhealthy",
             Self::UnservedRoute => "RouteUnserved",
+            Self::BlindAutoscaler => "AutoscalerLacksData",
+            Self::ReadOnlyDisk => "DiskReadOnly",
+            Self::FailedProxy => "ProxyDown",
+            Self::UnreachableInstance => "InstanceUnreachable",
             Self::AvoidedNode => "NodeAvoided",
             Self::StalledReservation => "ReservationStalled",
             Self::ExpiringCertificate => "CertificateExpiring",
