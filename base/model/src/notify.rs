@@ -242,6 +242,8 @@ pub enum FaultKind {
     Server,
     /// The subject is the name of a server whose disk is short of room. Needs rules 11.
     ServerDisk,
+    /// The subject is `NAMESPACE/JOB`, whose autoscaler gets no readings. Needs rules 11.
+    Autoscaler,
 }
 
 #[cfg(test)]

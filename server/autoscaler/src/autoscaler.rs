@@ -121,6 +121,11 @@ impl Autoscaler {
         self.groups.len()
     }
 
+    /// The groups of which a check has had no reading at the last evaluation, with the reason.
+    pub fn problems(&self) -> Vec<(GroupKey, String)> {
+        self.groups.iter().filter_map(|(key, managed)| Some((key.clone(), managed.controller.problem()?))).collect()
+    }
+
     /// Processes an event, and returns what to do.
     pub fn step(&mut self, state: &State, now: Timestamp, event: Event<'_>) -> Vec<Action> {
         let mut actions = Vec::new();

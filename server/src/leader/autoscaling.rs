@@ -46,6 +46,10 @@ impl RunningAutoscaler {
         Some(autoscaler.status(state, job))
     }
 
+    pub(super) fn problems(&self) -> Vec<(GroupKey, String)> {
+        self.groups.lock().as_ref().map(Autoscaler::problems).unwrap_or_default()
+    }
+
     /// The state of a pool's policy; `None` unless this server leads and scales the pool.
     pub fn pool(&self, name: &str) -> Option<PoolScaling> {
         self.pools.lock().get(name).cloned()

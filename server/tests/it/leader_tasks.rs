@@ -29,6 +29,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "maintain_root_keys",
         "recommend_sizes",
         "report_absent_servers",
+        "report_autoscaler_faults",
         "report_certificate_faults",
         "report_server_faults",
         "reseal_secrets",

@@ -1,14 +1,14 @@
 //! The problems of everything but jobs and nodes.
 
 use orch_api::overview::{ClusterProblem, ProblemSubject};
-use orch_model::Namespace;
 use orch_model::node::{ConditionKind, NodeStatus};
 use orch_model::notify::{FaultKind, NotifierScope};
 use orch_model::region::Region;
+use orch_model::{JobKey, Namespace};
 use orch_state::State;
 
 use super::severity::Severity;
-use crate::command::command;
+use crate::command::{command, page};
 use crate::wording::{count, shortened, time};
 
 /// Characters of an error of another program.
@@ -84,6 +84,10 @@ pub(super) fn fault_problems(
     let mut problems = Vec::new();
     for (kind, subject, fault) in state.faults() {
         let error = &fault.error;
+        if kind == FaultKind::Autoscaler {
+            problems.extend(autoscaler_problem(state, subject, error, is_wanted));
+            continue;
+        }
         let since = time(fault.since);
         let certificates = "services/certificates".to_owned();
         let owner = state.routes().claimants_of_host(subject).min().map(|owner| &owner.job.namespace);
@@ -118,6 +122,7 @@ pub(super) fn fault_problems(
             }
             // The node of the same agent has that problem already.
             FaultKind::ServerDisk if has_node_without_room(state, subject) => continue,
+            FaultKind::Autoscaler => continue,
             FaultKind::ServerDisk => (Severity::FullDisk, failing("server", subject, "Disk is short of room", error)),
             FaultKind::AuthorityExpiry => {
                 let problem = failing("CA", "", "CA expires", error);
@@ -131,6 +136,25 @@ pub(super) fn fault_problems(
         });
     }
     problems
+}
+
+fn autoscaler_problem(
+    state: &State,
+    subject: &str,
+    error: &str,
+    is_wanted: &dyn Fn(&Namespace) -> bool,
+) -> Option<(Severity, ClusterProblem)> {
+    let (namespace, id) = subject.split_once('/')?;
+    let job = state.job(&JobKey::new(&namespace.into(), &id.into())).filter(|job| is_wanted(&job.namespace))?;
+    let problem = ClusterProblem {
+        kind: ProblemSubject::Job,
+        namespace: namespace.to_owned(),
+        name: job.name.clone(),
+        page: page("jobs", &job.namespace, id),
+        command: command("job why", &job.namespace, &[id]),
+        ..failing("job", id, "Autoscaler gets no readings", &format!("Its count cannot follow its load: {error}"))
+    };
+    Some((Severity::BlindAutoscaler, problem))
 }
 
 fn has_node_without_room(state: &State, name: &str) -> bool {

@@ -6,6 +6,7 @@
 
 mod absent_servers;
 mod acl_tokens;
+mod autoscaler_faults;
 mod backups;
 mod certificate_faults;
 mod certificates;
@@ -95,6 +96,7 @@ pub(super) fn all(nodes: Arc<dyn NodeTransport>, channels: Arc<Channels>) -> Vec
         Box::new(heartbeats::SendHeartbeats::default()),
         Box::new(absent_servers::ReportAbsentServers::default()),
         Box::new(server_faults::ReportServerFaults::new(channels)),
+        Box::new(autoscaler_faults::ReportAutoscalerFaults::default()),
         Box::new(digest::CompareDigests::default()),
         Box::new(inspection::InspectState::default()),
     ]
