@@ -257,6 +257,7 @@ impl TaskState {
             staging: _,
             guesses_namespaces: _,
             request_limit: _,
+            faults: _,
             hold,
             events,
         } = state;

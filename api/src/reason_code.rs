@@ -72,6 +72,12 @@ pub enum ReasonCode {
     FailedTemplate,
     /// A task cannot start for another reason.
     FailedStart,
+    /// A running task has a secret that cannot be renewed.
+    StaleSecret,
+    /// A running task has not taken up its changed files.
+    FailedReload,
+    /// The driver of a task does not work, so its node cannot tell whether it runs.
+    FailedDriver,
     /// A check fails.
     FailedCheck,
     /// A task uses more disk than it has asked for.

@@ -57,7 +57,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, htt
 
 #[tokio::test]
 async fn no_token_is_sent_in_plain_text_to_an_agent_that_wants_https() {
-    for (refusal, expected) in [("this cluster is private, and speaks HTTPS", 0), ("Permission denied", 1)] {
+    for (refusal, expected) in [("needs_https", 0), ("permission_denied", 1)] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         // Unlike the address, the name does not show that the agent is on this machine.
         let address = Address::Tcp { host: "localhost".into(), port: listener.local_addr().unwrap().port() };
@@ -65,7 +65,9 @@ async fn no_token_is_sent_in_plain_text_to_an_agent_that_wants_https() {
         let counted = Arc::clone(&tokens);
         let refuse = service_fn(move |request: Request<Incoming>| {
             counted.fetch_add(request.headers().get_all("x-nomad-token").iter().count(), Ordering::SeqCst);
-            async move { Response::builder().status(403).body(Full::new(Bytes::from(refusal))) }
+            async move {
+                Response::builder().status(403).header("x-orch-error", refusal).body(Full::new(Bytes::from(refusal)))
+            }
         });
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

@@ -22,7 +22,7 @@ pub(super) fn remove_unknown(update: &mut AllocUpdate, rules: u16) -> u16 {
 }
 
 fn known_part(task: &TaskState) -> TaskState {
-    let mut known = TaskState { guesses_namespaces: false, request_limit: 0, ..task.clone() };
+    let mut known = TaskState { guesses_namespaces: false, request_limit: 0, faults: Vec::new(), ..task.clone() };
     for event in &mut known.events {
         event.diagnosis = None;
         if let EventKind::Terminated(end) = &mut event.kind {

@@ -34,6 +34,10 @@ pub enum EventCode {
     FailedCheck,
     FailedPull,
     ImageNotFound,
+    /// A secret cannot be renewed or read again.
+    StaleSecret,
+    /// The script that makes the task read a changed file has failed.
+    FailedReload,
     /// A code of a newer version.
     #[default]
     #[serde(other)]
@@ -56,6 +60,8 @@ impl EventCode {
             Self::FailedCheck => "failed_check",
             Self::FailedPull => "failed_pull",
             Self::ImageNotFound => "image_not_found",
+            Self::StaleSecret => "stale_secret",
+            Self::FailedReload => "failed_reload",
             Self::Unknown => "unknown",
         }
     }
@@ -72,7 +78,12 @@ impl EventCode {
             | Self::AwaitsMigration
             | Self::AwaitsTask
             | Self::AwaitsDownloadWindow => true,
-            Self::FailedCheck | Self::FailedPull | Self::ImageNotFound | Self::Unknown => false,
+            Self::FailedCheck
+            | Self::FailedPull
+            | Self::ImageNotFound
+            | Self::StaleSecret
+            | Self::FailedReload
+            | Self::Unknown => false,
         }
     }
 }

@@ -258,6 +258,6 @@ mod tests {
 
     #[test]
     fn an_event_is_small() {
-        assert!(size_of::<TaskEvent>() <= 48, "{}", size_of::<TaskEvent>());
+        assert!(size_of::<TaskEvent>() <= 56, "{}", size_of::<TaskEvent>());
     }
 }

@@ -155,6 +155,9 @@ pub struct TaskState {
     /// Requests that it serves at once, if its driver limits them; else 0.
     #[serde(skip_serializing_if = "is_default")]
     pub request_limit: u16,
+    /// What is wrong although it runs, such as a secret that cannot be renewed. Needs rules 11.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<super::Diagnosis>,
     /// The latest events, oldest first, at most [`TaskState::MAX_EVENTS`].
     pub events: Vec<TaskEvent>,
 }

@@ -12,6 +12,8 @@ use crate::alloc::runner::{HoldRequest, TaskRequestError};
 pub(crate) enum TaskReport {
     /// An event for the task's state.
     Event(Note),
+    /// A fault of the running task has begun, goes on, or is mended.
+    Fault { fault: Box<Diagnosis>, lasts: bool },
     /// Files of the task have changed: their `change_mode` applies.
     Changed(Changed, Effects),
     /// A template can no longer be rendered. The task fails with this event.
@@ -47,6 +49,12 @@ impl TaskReporter {
     /// Says what the setup of the task waits for.
     pub(crate) fn wait(&self, awaited: Diagnosis) {
         self.event(Note::wait(awaited));
+    }
+
+    /// Reports the outcome of something that a running task needs again and again. `error` makes `fault` last.
+    pub(crate) async fn outcome(&self, fault: Diagnosis, error: Option<String>) {
+        let lasts = error.is_some();
+        self.send(TaskReport::Fault { fault: Box::new(fault.because(error.unwrap_or_default())), lasts }).await;
     }
 
     /// Sends a report, waiting while the queue is full.

@@ -53,6 +53,7 @@ impl AllocRunner {
     pub(super) fn apply_report(&mut self, index: usize, report: TaskReport) {
         match report {
             TaskReport::Event(event) => self.step(AllocInput::Task(index, TaskInput::Note(event))),
+            TaskReport::Fault { fault, lasts } => self.step(AllocInput::Task(index, TaskInput::Fault { fault, lasts })),
             TaskReport::GuessesNamespaces(guesses) => {
                 self.step(AllocInput::Task(index, TaskInput::GuessesNamespaces(guesses)))
             }

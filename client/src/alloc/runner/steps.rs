@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use orch_driver::{Driver, ExecSpec, TaskId, TaskSpec};
 use orch_failure::ErrorChain;
 use orch_model::Nanos;
-use orch_model::allocation::EventKind;
+use orch_model::allocation::{Diagnosis, EventCode, EventKind};
 use orch_model::job::{ChangeScript, TaskGroup};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio_util::sync::CancellationToken;
@@ -186,12 +186,15 @@ impl AllocRunner {
                 }
             }
             for script in scripts {
-                if let Err(message) = run_script(&setup, &running, &script).await {
-                    let event = EventKind::Template(message.into());
-                    if script.fail_on_error {
-                        failure = Some(event);
-                    } else {
-                        setup.reporter.event(event);
+                match run_script(&setup, &running, &script).await {
+                    Err(message) if script.fail_on_error => failure = Some(EventKind::Template(message.into())),
+                    ended => {
+                        if let Err(message) = &ended {
+                            setup.reporter.event(EventKind::Template(message.as_str().into()));
+                        }
+                        let fault = Diagnosis::new(EventCode::FailedReload, "It has not taken up its changed files");
+                        let fault = Diagnosis { name: script.command.as_str().into(), ..fault };
+                        setup.reporter.outcome(fault, ended.err()).await;
                     }
                 }
             }

@@ -36,6 +36,8 @@ pub(crate) enum ProblemKind {
     Task,
     /// A check fails, or the allocation has missed its deadline.
     Check,
+    /// A task runs, but not as its job says.
+    Fault,
     /// A task waits for a variable, a service, a secret or a prestart task.
     Data,
     /// A task waits for the hours in which its node may download.
@@ -83,7 +85,7 @@ fn reported_problem(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
     let missed_deadline = || tasks.find_map(|(task, state)| missed_deadline(alloc, task, state));
     // Checks of the group cannot pass before its main tasks run.
     let unready = slow_prestart(alloc, now).or_else(|| check_problem(alloc));
-    of_tasks.chain(unready).min_by_key(|problem| problem.kind).or_else(missed_deadline)
+    of_tasks.chain(unready).chain(lasting_fault(alloc)).min_by_key(|problem| problem.kind).or_else(missed_deadline)
 }
 
 fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Problem> {
@@ -142,6 +144,30 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     });
     let public_text = public_text.map(|text| format!("Task {:?}: {text}", task.name));
     Some(Problem { kind, cause, restart_at, public_text })
+}
+
+fn lasting_fault(alloc: &Allocation) -> Option<Problem> {
+    let tasks = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks);
+    let mut running = tasks.filter(|(_, state)| state.state == TaskRunState::Running);
+    let (task, fault) = running.find_map(|(task, state)| Some((task, state.faults.first()?)))?;
+    let (code, title) = match fault.code {
+        EventCode::StaleSecret => (ReasonCode::StaleSecret, "Secret is not renewed"),
+        EventCode::FailedReload => (ReasonCode::FailedReload, "Reload has failed"),
+        _ => (ReasonCode::Failed, "Task has a fault"),
+    };
+    // A reload is not repeated by itself.
+    let verb = if code == ReasonCode::FailedReload { "alloc restart" } else { "alloc status" };
+    let cause = Cause {
+        code,
+        title: title.to_owned(),
+        text: format!("Task {:?}: {}", task.name, one_line(&fault.to_string())),
+        command: command(verb, &alloc.job.namespace, &[&short_id(&alloc.id)]),
+        allocation: alloc.id.to_string(),
+        task: task.name.clone(),
+        ..Cause::default()
+    };
+    let public_text = Some(format!("Task {:?}: {}", task.name, fault.subject));
+    Some(Problem { kind: ProblemKind::Fault, cause, restart_at: None, public_text })
 }
 
 /// The part of a wait that the job itself has written. A template can build a name from the value of a secret.

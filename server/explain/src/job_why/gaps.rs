@@ -6,10 +6,11 @@ use orch_api::why::{Reason, ReasonCode};
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::Deployment;
 use orch_model::evaluation::EvalStatus;
+use orch_model::job::Task;
 use orch_model::{Allocation, Nanos, Timestamp};
 
 use super::group::Group;
-use crate::command::{command, short_id};
+use crate::command::{command, short_id, status_command};
 use crate::wording::{count, time, verb};
 
 /// Time for the servers to place an instance, and for its node to report it.
@@ -37,7 +38,7 @@ impl Group<'_> {
         if self.standing.health.is_some() || self.unplaced.is_some() {
             return None;
         }
-        self.missing_instances().or_else(|| self.late_instance())
+        self.missing_instances().or_else(|| self.late_instance()).or_else(|| self.unwatched_instance())
     }
 
     fn current(&self) -> impl Iterator<Item = &Allocation> {
@@ -128,6 +129,26 @@ impl Group<'_> {
             reason: Reason { code: ReasonCode::Late, text, command, ..Reason::default() },
             has_quit: false,
         })
+    }
+
+    /// An instance whose engine does not answer. Its last report says that it runs, which may have ended since.
+    fn unwatched_instance(&self) -> Option<Gap> {
+        for alloc in self.current().filter(|alloc| alloc.client_status == ClientStatus::Running) {
+            let Some(node) = self.state.node(&alloc.node_id) else { continue };
+            let is_broken =
+                |task: &&Task| node.described.drivers.get(&task.driver).is_some_and(|driver| !driver.healthy);
+            let Some(task) = alloc.task_group()?.tasks.iter().find(is_broken) else { continue };
+            let text = format!(
+                "The driver {} does not work on node {:?}, so allocation {} may have ended",
+                task.driver,
+                node.described.name,
+                short_id(&alloc.id)
+            );
+            let reason =
+                Reason { code: ReasonCode::FailedDriver, text, command: status_command(node), ..Reason::default() };
+            return Some(Gap { title: "Its driver does not work", reason, has_quit: false });
+        }
+        None
     }
 
     /// When an allocation began its present start, if it should be ready by now.

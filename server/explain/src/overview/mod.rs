@@ -50,7 +50,7 @@ impl std::fmt::Debug for Findings<'_> {
 pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, ClusterProblem)> {
     let mut problems = jobs::problems(state, findings.jobs);
     problems.extend(apps::problems(state, findings.sources, findings.is_wanted, &problems));
-    problems.extend(volumes::problems(state, findings.reads_volumes));
+    problems.extend(volumes::problems(state, findings.reads_volumes, findings.now));
     problems.extend(findings.jobs.iter().filter_map(|(job, _)| names::problem(state, job)));
     problems.extend(routes::problems(state, findings.jobs.iter().map(|(job, _)| *job), findings.is_wanted));
     problems.extend(risks::problems(state, findings.is_wanted));

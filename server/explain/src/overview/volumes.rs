@@ -1,8 +1,9 @@
 //! The problems of host volumes: each is expected to be on its node, also while nothing uses it.
 
 use orch_api::overview::ClusterProblem;
-use orch_model::Namespace;
 use orch_model::node::NodeStatus;
+use orch_model::volume::VolumeState;
+use orch_model::{Namespace, Nanos, Timestamp};
 use orch_state::State;
 
 use super::cluster::failing;
@@ -10,7 +11,14 @@ use super::severity::Severity;
 use crate::command::{command, short_id};
 use crate::volumes::notices::condition;
 
-pub(super) fn problems(state: &State, is_wanted: &dyn Fn(&Namespace) -> bool) -> Vec<(Severity, ClusterProblem)> {
+/// Time for a node to create a volume, and to report it.
+const CREATION: Nanos = Nanos::from_secs(45);
+
+pub(super) fn problems(
+    state: &State,
+    is_wanted: &dyn Fn(&Namespace) -> bool,
+    now: Timestamp,
+) -> Vec<(Severity, ClusterProblem)> {
     let mut problems = Vec::new();
     for volume in state.host_volumes().filter(|volume| is_wanted(&volume.namespace)) {
         // A node that is away is a problem of its own.
@@ -18,8 +26,14 @@ pub(super) fn problems(state: &State, is_wanted: &dyn Fn(&Namespace) -> bool) ->
         if is_away || volume.deleting || volume.mobility.moving.is_some() {
             continue;
         }
-        let Some(reason) = condition(state, volume) else { continue };
-        let text = format!("Tasks cannot use the volume: {}", reason.text);
+        let cause = match condition(state, volume) {
+            Some(reason) => reason.text,
+            None if volume.state == VolumeState::Pending && now.since(volume.modify_time) >= CREATION => {
+                "its node has not created it".to_owned()
+            }
+            None => continue,
+        };
+        let text = format!("Tasks cannot use the volume: {cause}");
         let problem = ClusterProblem {
             namespace: volume.namespace.to_string(),
             id: volume.id.to_string(),

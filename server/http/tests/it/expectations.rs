@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use orch_api::why::JobReasons;
 use orch_explain::{Audience, Explainer};
-use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState, TaskState};
+use orch_model::allocation::{AllocUpdate, ClientStatus, Diagnosis, EventCode, TaskRunState, TaskState};
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::{PeriodicConfig, RestartPolicy};
 use orch_model::node::DriverInfo;
+use orch_model::notify::FaultKind;
 use orch_model::volume::VolumeState;
 use orch_model::{HostVolume, Job, Nanos, RaftId, testing};
-use orch_state::commands::{LaunchJob, RegisterNode, RetryJob, UpdateAllocs};
+use orch_state::commands::{LaunchJob, RegisterNode, ReportFaults, RetryJob, UpdateAllocs};
 use orch_state::{Command, Garbage, GracePeriods};
 
 use super::job_statuses::put_eval;
@@ -129,6 +130,9 @@ async fn a_driver_is_a_problem_only_while_tasks_use_it() {
     assert_eq!(titles(&servers).await, [""; 0]);
     register_node(&servers, &[&job("web").task_groups[0].tasks[0].driver]);
     assert_eq!(titles(&servers).await, ["Driver does not work"]);
+    servers.report(1, ClientStatus::Running, None);
+    servers.report(2, ClientStatus::Running, None);
+    assert_eq!(verdict(&servers, "web", 0), "degraded Its driver does not work");
 }
 
 #[tokio::test]
@@ -147,4 +151,47 @@ async fn a_volume_without_users_is_named_by_a_drain_and_is_a_problem_once_its_no
         (stored.state, titles(&servers).await),
         (VolumeState::Unavailable, vec!["Volume is unavailable".into()])
     );
+}
+
+#[tokio::test]
+async fn errors_have_a_code_beside_their_text() {
+    let router = router(Some(small_cluster()), None);
+    for (answer, expected) in [
+        (get(&router, "/v1/job/absent").await, "not_found"),
+        (get(&router, "/v1/absent").await, "unknown_route"),
+        (get(&router, "/v1/jobs?region=mars").await, "unknown_region"),
+        (put(&router, "/v1/orch/job/web/retry", "{}").await, "nothing_to_retry"),
+    ] {
+        assert_eq!(answer.headers["x-orch-error"], expected, "{}", answer.body);
+    }
+}
+
+#[tokio::test]
+async fn a_server_without_room_is_a_problem() {
+    let servers = small_cluster();
+    let errors = [("s2".to_owned(), "The disk of its data directory is full".to_owned())].into();
+    servers.write(Command::ReportFaults(Box::new(ReportFaults { kind: FaultKind::ServerDisk, errors })));
+    assert_eq!(titles(&servers).await, ["Disk is short of room"]);
+}
+
+#[test]
+fn a_token_learns_that_a_node_has_data_of_other_namespaces_but_not_which() {
+    let servers = Servers::new();
+    servers.make_volume(testing::host_volume(1, "dumps")).unwrap();
+    let state = servers.state();
+    let node = state.host_volumes().next().unwrap().node_id;
+    let expected = "Data of namespaces that this token may not read stays on the node";
+    assert_eq!(orch_explain::data_on_node(&state, &node, &[], &|_| false), [expected]);
+}
+
+#[test]
+fn a_task_that_runs_with_a_fault_is_a_problem() {
+    let servers = small_cluster();
+    servers.report(1, ClientStatus::Running, None);
+    let running = TaskState { state: TaskRunState::Running, ..TaskState::default() };
+    let faults = vec![Diagnosis::new(EventCode::StaleSecret, "A secret cannot be renewed")];
+    report(&servers, 2, ClientStatus::Running, TaskState { faults, ..running.clone() });
+    assert_eq!(verdict(&servers, "web", 0), "degraded Secret is not renewed");
+    report(&servers, 2, ClientStatus::Running, running);
+    assert_eq!(verdict(&servers, "web", 0), "healthy");
 }

@@ -319,7 +319,7 @@ async fn an_action_runs_in_an_allocation_of_its_job() {
     ] {
         match client.run_action(job, &options).await.unwrap_err() {
             Error::Status { status: given, message: said } => {
-                assert_eq!((given.as_u16(), said.as_str()), (status, message))
+                assert_eq!((given.as_u16(), &*said), (status, message))
             }
             other => panic!("{other:?}"),
         }

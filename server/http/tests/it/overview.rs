@@ -106,7 +106,7 @@ async fn a_lost_node_says_since_when_and_how_many_allocations_it_had() {
     };
     let (woken, ()) = tokio::join!(overview(&servers, &query), loss);
     let expected = json!({
-        "Kind": "node", "Namespace": "", "ID": uuid(2), "Name": "node-1", "State": "down",
+        "Kind": "node", "Code": "NodeLost", "Namespace": "", "ID": uuid(2), "Name": "node-1", "State": "down",
         "Text": "Down since 2030-01-01T00:00:04Z; it had 2 allocations", "Command": "orch node status 00000000",
         "Allocation": "", "Task": "", "Title": "Node is down", "Page": format!("clients/{}", uuid(2)), "Cause": null,
     });

@@ -36,6 +36,7 @@ async fn a_job_without_enough_nodes_says_what_would_help() {
                      it would fit on 2 nodes with 120 MiB less memory",
             "Until": null,
             "Command": "",
+            "Code": "unplaced",
         })
     );
     assert_eq!(why["Health"], "waiting");
@@ -185,8 +186,8 @@ async fn why_web(servers: &Arc<Servers>) -> Value {
     get(&router(Some(servers.clone()), None), "/v1/orch/job/web/why").await.json()
 }
 
-fn reason(text: &str, until: Timestamp, command: &str) -> Value {
-    json!({"Text": text, "Until": orch_api::json::Time::from(until).text(), "Command": command})
+fn reason(code: &str, text: &str, until: Timestamp, command: &str) -> Value {
+    json!({"Code": code, "Text": text, "Until": orch_api::json::Time::from(until).text(), "Command": command})
 }
 
 /// Node 1 goes down, and allocation 1 of the job `web` is lost with it.
@@ -214,7 +215,7 @@ async fn a_job_names_its_volume_and_the_node_that_has_it() {
     assert!(summary().await["Text"].as_str().unwrap().contains("not enough memory"));
     lose_node(&servers);
     let text = "2 allocations have no node: volume pgdata is only on node \"node-1\", which is down";
-    assert_eq!(summary().await, reason(text, Timestamp::NONE, "orch node status 00000000"));
+    assert_eq!(summary().await, reason("volume", text, Timestamp::NONE, "orch node status 00000000"));
 }
 
 #[tokio::test]
@@ -232,7 +233,10 @@ async fn a_job_names_the_mode_that_its_volume_lacks() {
     servers.make_volume(testing::host_volume(1, "pgdata")).unwrap();
     let text = "2 allocations have no node: volume pgdata offers single-node-writer with file-system, but the job asks \
                 for single-node-single-writer with file-system: set `access_mode`";
-    assert_eq!(why_web(&servers).await["Summary"], reason(text, Timestamp::NONE, "orch volume status 00000000"));
+    assert_eq!(
+        why_web(&servers).await["Summary"],
+        reason("volume", text, Timestamp::NONE, "orch volume status 00000000")
+    );
 }
 
 #[tokio::test]
@@ -274,7 +278,10 @@ async fn a_lost_node_comes_before_the_obstacles_of_the_others() {
     lose_node(&servers);
     super::job_statuses::put_eval(&servers, "web", 7, EvalStatus::Blocked);
     let text = "1 allocation is lost, because node \"node-1\" is down, and no other node can take over";
-    assert_eq!(why_web(&servers).await["Summary"], reason(text, Timestamp::NONE, "orch node status 00000000"));
+    assert_eq!(
+        why_web(&servers).await["Summary"],
+        reason("node_away", text, Timestamp::NONE, "orch node status 00000000")
+    );
 }
 
 #[tokio::test]
@@ -286,7 +293,7 @@ async fn a_system_job_names_the_node_that_it_has_lost() {
     let text = "1 allocation is lost, because node \"node-1\" is down";
     assert_eq!(
         why_web(&servers).await["Groups"][0]["Reasons"][0],
-        reason(text, Timestamp::NONE, "orch node status 00000000")
+        reason("node_away", text, Timestamp::NONE, "orch node status 00000000")
     );
 }
 
@@ -317,7 +324,7 @@ async fn a_drain_names_the_replacement_that_it_waits_for_and_when_it_gives_up() 
                 migrate.healthy_deadline. Task \"app\": no such image";
     assert_eq!(
         why_web(&servers).await["Groups"][0]["HoldsDrain"],
-        reason(text, gives_up, "orch node drain -disable 00000000")
+        reason("draining", text, gives_up, "orch node drain -disable 00000000")
     );
 }
 
@@ -341,7 +348,7 @@ async fn a_deployment_with_an_unhealthy_allocation_says_how_it_ends() {
         let text = format!("Without progress, the deployment fails at its deadline, and {then}");
         assert_eq!(
             why_web(&servers).await["FailingDeployment"],
-            reason(&text, deadline, "orch deployment fail 00000000")
+            reason("failing_deployment", &text, deadline, "orch deployment fail 00000000")
         );
     }
 }
@@ -358,5 +365,8 @@ async fn an_allocation_on_loopback_is_to_be_replaced_once_its_node_has_another_a
     servers.commit(Plan { placements, ..servers.plan(&job("web").key(), 1000) });
     (1..=2).for_each(|number| servers.report(number, ClientStatus::Running, None));
     let text = "1 allocation still has ports on loopback, where other nodes cannot reach them";
-    assert_eq!(why_web(&servers).await["Summary"], reason(text, Timestamp::NONE, "orch job restart -reschedule web"));
+    assert_eq!(
+        why_web(&servers).await["Summary"],
+        reason("network", text, Timestamp::NONE, "orch job restart -reschedule web")
+    );
 }

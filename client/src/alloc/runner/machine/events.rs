@@ -55,6 +55,8 @@ pub(crate) enum TaskInput {
     Signaling { signal: String, reason: String },
     /// Add an event to the task's state.
     Note(Note),
+    /// A fault of the running task has begun, goes on, or is mended.
+    Fault { fault: Box<Diagnosis>, lasts: bool },
     /// The allocation begins or ends its wait for downloads and for its predecessor.
     Staging(bool),
     /// Whether its templates still get services of other namespaces, as they did under an older agent.

@@ -10,7 +10,7 @@
 //! A task starts and restarts only while the lifecycle of its allocation permits it.
 
 use orch_driver::{ExitStatus, TaskHandle};
-use orch_model::allocation::{Diagnosis, EventCode, EventKind, TaskRunState, TaskState, Termination};
+use orch_model::allocation::{EventKind, TaskRunState, TaskState, Termination};
 use orch_model::job::RestartPolicy;
 use orch_model::{Nanos, Timestamp};
 
@@ -19,9 +19,11 @@ use super::restart::{RestartDecision, RestartTracker, RunOutcome};
 use crate::alloc::note::Note;
 use crate::state::StoredTask;
 
+mod faults;
 mod hold;
 mod interruption;
 mod phase;
+mod requested_restarts;
 mod schedule;
 
 /// Attempts to stop a task before it is abandoned as failed.
@@ -228,6 +230,7 @@ impl TaskMachine {
                 actions.push(TaskAction::Save);
             }
             TaskInput::Note(kind) => self.note(now, kind),
+            TaskInput::Fault { fault, lasts } => self.set_fault(*fault, lasts, &mut actions),
             TaskInput::Staging(is_staging) => self.state.staging = is_staging,
             TaskInput::GuessesNamespaces(guesses) => self.state.guesses_namespaces = guesses,
             TaskInput::RequestLimit(limit) => self.state.request_limit = limit,
@@ -292,6 +295,7 @@ impl TaskMachine {
         self.state.started_at = now;
         self.state.state = TaskRunState::Running;
         self.rebooted = false;
+        self.state.faults.clear();
         self.note(now, EventKind::Started);
         if !handle.warnings.is_empty() {
             self.note(now, EventKind::Driver(handle.warnings.join("; ").into()));
@@ -458,72 +462,6 @@ impl TaskMachine {
             // These phases check `after_exit` when they end.
             TaskPhase::Preparing | TaskPhase::Starting | TaskPhase::Restoring { .. } | TaskPhase::Stopping(_) => {}
             TaskPhase::Delaying { .. } | TaskPhase::Dead => {}
-        }
-    }
-
-    fn restart(&mut self, now: Timestamp, reason: &str, actions: &mut Vec<TaskAction>) {
-        match &self.phase {
-            TaskPhase::Running => {
-                self.note(now, EventKind::RestartSignaled(reason.into()));
-                self.after_exit = AfterExit::Restart;
-                self.stop(actions);
-            }
-            TaskPhase::Backoff { .. } => {
-                self.note(now, EventKind::RestartSignaled(reason.into()));
-                self.prepare(actions);
-                actions.push(TaskAction::Save);
-            }
-            TaskPhase::Waiting | TaskPhase::Preparing | TaskPhase::Starting | TaskPhase::Restoring { .. } => {}
-            TaskPhase::Delaying { .. } | TaskPhase::Stopping(_) | TaskPhase::Dead => {}
-        }
-    }
-
-    fn restart_unhealthy(&mut self, now: Timestamp, reason: &str, actions: &mut Vec<TaskAction>) {
-        if self.phase == TaskPhase::Running {
-            let diagnosis = Diagnosis::new(EventCode::FailedCheck, reason);
-            self.note(now, Note::diagnosed(EventKind::RestartSignaled(reason.into()), diagnosis));
-            self.after_exit = AfterExit::Unhealthy;
-            self.stop(actions);
-        }
-    }
-
-    fn reload(&mut self, now: Timestamp, reason: &str, actions: &mut Vec<TaskAction>) {
-        match &self.phase {
-            TaskPhase::Running => self.restart(now, reason, actions),
-            TaskPhase::Preparing | TaskPhase::Starting | TaskPhase::Restoring { .. }
-                if self.after_exit == AfterExit::ByPolicy =>
-            {
-                self.note(now, EventKind::RestartSignaled(reason.into()));
-                self.after_exit = AfterExit::Restart;
-            }
-            TaskPhase::Preparing | TaskPhase::Starting | TaskPhase::Restoring { .. } => {}
-            TaskPhase::Waiting
-            | TaskPhase::Backoff { .. }
-            | TaskPhase::Delaying { .. }
-            | TaskPhase::Stopping(_)
-            | TaskPhase::Dead => {}
-        }
-    }
-
-    fn restart_all(&mut self, now: Timestamp, reason: &str, actions: &mut Vec<TaskAction>) {
-        if self.after_exit == AfterExit::Dead {
-            return;
-        }
-        self.may_start = false;
-        match &self.phase {
-            TaskPhase::Running | TaskPhase::Backoff { .. } => self.restart(now, reason, actions),
-            TaskPhase::Dead => {
-                self.note(now, EventKind::RestartSignaled(reason.into()));
-                self.state.failed = false;
-                self.state.finished_at = Timestamp::NONE;
-                self.schedule_restart(now, Nanos::ZERO, "", actions);
-            }
-            // The start cannot be taken back: restart the task once it runs.
-            TaskPhase::Starting | TaskPhase::Restoring { .. } => {
-                self.note(now, EventKind::RestartSignaled(reason.into()));
-                self.after_exit = AfterExit::Restart;
-            }
-            TaskPhase::Waiting | TaskPhase::Preparing | TaskPhase::Delaying { .. } | TaskPhase::Stopping(_) => {}
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use orch_model::allocation::{Diagnosis, EventCode};
 use orch_model::ids::Secret;
 use orch_template::{Lookup, VaultRequest};
 use orch_vault::VaultError;
@@ -117,7 +118,15 @@ impl VaultValues {
             {
                 self.wait_until_due(current, &mut tokens).await;
             }
-            match self.refresh(vault, &request, current.as_ref()).await {
+            let refreshed = self.refresh(vault, &request, current.as_ref()).await;
+            // A first read that fails keeps the task from starting, which is reported as a wait.
+            if current.is_some() {
+                let fault = Diagnosis::new(EventCode::StaleSecret, "A secret from Vault cannot be renewed");
+                let fault = Diagnosis { name: request.to_string().into(), ..fault };
+                let error = refreshed.as_ref().err().map(|error| format!("{request}: {error}"));
+                self.setup.reporter.outcome(fault, error).await;
+            }
+            match refreshed {
                 Ok(Some(new)) => {
                     if failures > 0 {
                         info!(alloc_id = %self.setup.alloc.id, %request, "vault answers again");
