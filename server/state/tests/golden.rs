@@ -95,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 236][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 243][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -132,8 +132,9 @@ fn check(state: &State, format: u16) {
         assert_eq!(["kept", "deleted"].map(has_owner), [true, false]);
         assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(216_000_000_000)));
         check_mesh(state);
-        let notifier = state.notifiers().next().unwrap();
-        assert_eq!((notifier.alerts.len(), notifier.undelivered().count(), state.faults().count()), (2, 1, 1));
+        let notifier = state.notifier(&testing::notifier("team").key).unwrap();
+        let faults = if format >= 11 { 4 } else { 1 };
+        assert_eq!((notifier.alerts.len(), notifier.undelivered().count(), state.faults().count()), (2, 1, faults));
         assert_eq!(state.variables_for_reader(&"default".into(), "dump").count(), 1);
         assert_eq!(state.join_token(&[9; 32]).unwrap().client_uses, Some(2));
     }

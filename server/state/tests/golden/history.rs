@@ -42,6 +42,8 @@ use uuid::Uuid;
 mod apps;
 #[path = "csi.rs"]
 mod csi;
+#[path = "health.rs"]
+mod health;
 #[path = "mesh.rs"]
 mod mesh;
 #[path = "names.rs"]
@@ -191,6 +193,9 @@ pub(crate) fn history() -> Vec<Entry> {
     entries.extend((first + 2..).zip(names::commands()).map(|(second, command)| entry(second, command)));
     let first = entries.len() as u64 + 1;
     entries.extend((first.cast_signed()..).zip(apps::commands(first)).map(|(second, command)| entry(second, command)));
+    let first = entries.len() as u64 + 1;
+    entries
+        .extend((first.cast_signed()..).zip(health::commands(first)).map(|(second, command)| entry(second, command)));
     entries
 }
 
