@@ -13,7 +13,7 @@ DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
-.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-engines soak test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-wasm bench-nomad bench-queue bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-engines soak test-faults test-quiet test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-wasm bench-nomad bench-queue bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 define HELP
 Try it
@@ -42,6 +42,8 @@ Search for faults
   make simulate              200 seeds of the simulation, and shrinks the first that fails; SEEDS=200..5000 for others
   make test-mutants          puts the faults in tests/simulation/mutants back, and prints the seed that finds each
   make chaos                 kills, pauses, cuts off and replaces real agents 200 times in a row; FAULTS=50 for fewer
+  make test-faults           lasting faults in clusters of three machines: each is listed, sent, and ends; FAULT=disk for some; needs root
+  make test-quiet            an hour of deployments, drains and restarts there sends no message; MINUTES=10 for less; needs root
   make soak                  works a secured cluster for an hour, and fails if anything grows; MINUTES=10 for less; needs root
 
 Measure
@@ -157,6 +159,14 @@ MINUTES ?= 60
 soak: setup-system
 	cargo build --locked
 	PATH=$(TOOLS)/python/bin:$$PATH tests/soak/run $(DEBUG_BIN) $(MINUTES)
+
+test-faults: setup-system
+	cargo build --locked
+	tests/faults/table $(DEBUG_BIN) $(FAULT)
+
+test-quiet: setup-system
+	cargo build --locked
+	tests/faults/run $(DEBUG_BIN) quiet $(MINUTES)
 
 # ORCH_OLD=path names the binary of the last release. Without it, that is built.
 test-upgrade: setup
