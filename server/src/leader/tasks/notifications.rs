@@ -24,7 +24,7 @@ use crate::receivers;
 const SURVEY_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
 /// The pause is at least this many times as long as the survey, so a large cluster spends a bounded share of a core.
-const COST_FACTOR: u32 = 50;
+const COST_FACTOR: u32 = 100;
 
 /// Unless it would be longer than this: a problem of a minute must be seen several times.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
