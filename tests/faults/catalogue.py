@@ -419,7 +419,7 @@ def secret_is_deleted_before_a_new_instance(shop: Shop) -> Steps:
 
 @fault()
 def changed_secret_is_not_reloaded(shop: Shop) -> Steps:
-    reload = 'change_mode = "script"\nchange_script {\ncommand = "/bin/false"\ntimeout = "5s"\n}\nsplay = "0s"\n'
+    reload = 'change_mode = "script"\nchange_script {\ncommand = "/bin/false"\ntimeout = "5s"\nfail_on_error = false\n}\nsplay = "0s"\n'
     shop.edit("web", "destination =", f"{reload}destination =")
     shop.orch("gitops", "sync", "shop")
     shop.orch("var", "put", "-force", "nomad/jobs/web", "key=another")

@@ -163,7 +163,12 @@ class Cluster:
         return done.stdout
 
     def api(self, path: str) -> Any:
-        return json.loads(self.orch("operator", "api", f"/v1/{path}"))
+        # Like curl, the command prints the text of an error, and succeeds.
+        answer = self.orch("operator", "api", f"/v1/{path}")
+        try:
+            return json.loads(answer)
+        except ValueError:
+            raise RuntimeError(f"{path}: {answer}") from None
 
     def leader(self) -> Machine:
         address = self.api("status/leader")
