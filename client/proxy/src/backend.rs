@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use crate::connect::{Dialer, InstanceStream, Remote, STREAM_LOST_AFTER, SendError};
 use crate::meter::{Metered, MeteredInstance, MeteredRequest};
-use crate::unreachable::UnreachableInstance;
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -175,10 +174,9 @@ impl Backend {
         self.refusals.load(Ordering::Relaxed) > 0
     }
 
-    pub(crate) fn as_unreachable(&self) -> UnreachableInstance {
-        let is_linked = self.dialer.is_some() && !self.mesh_endpoint.is_empty();
-        let address = if is_linked { &self.mesh_endpoint } else { &self.address };
-        UnreachableInstance { service: self.service.clone(), id: self.id.clone(), address: address.clone() }
+    /// Where connections to it go: its own address, or that of the mesh on its node.
+    pub(crate) fn endpoint(&self) -> &str {
+        if self.dialer.is_some() && !self.mesh_endpoint.is_empty() { &self.mesh_endpoint } else { &self.address }
     }
 
     fn is_paused(&self) -> bool {

@@ -29,9 +29,15 @@ pub struct UnreachableInstance {
     pub address: String,
 }
 
+impl UnreachableInstance {
+    fn of(backend: &Backend) -> Self {
+        Self { service: backend.service.clone(), id: backend.id.clone(), address: backend.endpoint().to_owned() }
+    }
+}
+
 pub fn list() -> Vec<UnreachableInstance> {
     let backends: Vec<_> = UNREACHABLE.lock().iter().filter_map(Weak::upgrade).take(MAX_LISTED).collect();
-    backends.iter().map(|backend| backend.as_unreachable()).collect()
+    backends.iter().map(|backend| UnreachableInstance::of(backend)).collect()
 }
 
 /// Begins to probe an instance that has refused a connection, unless that is under way.
