@@ -150,6 +150,7 @@ fn autoscaler_problem(
         kind: ProblemSubject::Job,
         namespace: namespace.to_owned(),
         name: job.name.clone(),
+        state: "degraded".to_owned(),
         page: page("jobs", &job.namespace, id),
         command: command("job why", &job.namespace, &[id]),
         ..failing("job", id, "Autoscaler gets no readings", &format!("Its count cannot follow its load: {error}"))
