@@ -330,7 +330,8 @@ fn names_driver(line: &str) -> bool {
 fn servers_register_only_admitted_jobs() {
     let exempt = ["server/state/", "server/admission/", "server/scheduler/", "server/src/control_plane/dry_run.rs"];
     let is_checked = |path: &str| {
-        path.starts_with("server/") && !path.contains("tests") && !exempt.iter().any(|place| path.starts_with(place))
+        let is_product = !path.contains("tests") && !path.contains("/benches/");
+        path.starts_with("server/") && is_product && !exempt.iter().any(|place| path.starts_with(place))
     };
     let builds_command = |text: &str| {
         let production = text.split("#[cfg(test)]\nmod tests {").next().unwrap();

@@ -7,7 +7,8 @@ use orch_tests::{Agent, Cluster, cli, wait_for};
 
 use super::SOON;
 
-const SERVE: &str = "trap 'kill $!; exit 0' TERM; busybox httpd -f -p $NOMAD_PORT_http & wait";
+/// It serves for three more seconds after SIGTERM, because a task that ends just after its first check counts as a one-off.
+const SERVE: &str = "trap 'sleep 3; kill $!; exit 0' TERM; busybox httpd -f -p $NOMAD_PORT_http & wait";
 
 const CHECKED: &str = r#"
     restart { on = "failure" }

@@ -9,14 +9,15 @@ use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::{JobType, TaskGroup};
 use orch_model::notify::Alert;
-use orch_model::{Allocation, Job, Timestamp};
+use orch_model::{Allocation, Job, Nanos, Timestamp};
 use orch_state::State;
 
 use crate::cluster::Repository;
 use crate::node::{AllocRun, Client};
 
 pub(super) fn check(state: &State, clients: &[Client], repository: &Repository, now: Timestamp) {
-    let problems = orch_notify::survey(state, now);
+    // Nothing changes at rest, and a gap is a problem only once it has lasted.
+    let problems = orch_notify::survey(state, now.plus(Nanos::from_secs(60)));
     let machines = || clients.iter().filter(|client| !client.is_lost);
     let processes: Vec<&AllocRun> =
         machines().flat_map(|client| client.runs.values()).filter(|run| run.has_process()).collect();
