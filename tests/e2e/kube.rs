@@ -6,10 +6,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use anyhow::Context as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use orch_tests::Cluster;
 use orch_tests::cli::{self, Output};
+use orch_tests::{Cluster, wait_for};
 
 const APP: &str = r#"
 {apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {PASSWORD: hunter-VERSION}}
@@ -218,4 +219,18 @@ fn a_persistent_volume_goes_to_a_claim_of_one_namespace() {
         "---\n{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk}, spec: {hostPath: {path: /disk}}}\n";
     let output = App::new(&(claim("a") + &claim("b") + volume)).run(&["apply", "-d"]);
     assert!(output.stderr.contains("would both get PersistentVolume/disk"), "{output:?}");
+}
+
+#[test]
+fn an_unchanged_workload_with_a_problem_fails_the_command() {
+    let app = App::new(&APP.replace("VERSION", "1"));
+    assert_eq!(app.apply(), ["web"]);
+    // Otherwise the command would follow the deployment, and fail by that.
+    let deployment = wait_for("the deployment exists", super::SOON, || {
+        let found = app.cluster.api().get("/v1/job/web/deployment")?;
+        Ok(found["ID"].as_str().context("there is none")?.to_owned())
+    });
+    app.show(&["deployment", "pause", &deployment]);
+    let output = app.run(&["apply"]);
+    assert!(output.status == Some(1) && output.stderr.contains("Job web is waiting: "), "{output:?}");
 }
