@@ -1,4 +1,5 @@
 // Prepares the files of the web UI for the binary. Usage: node bundle.js DIRECTORY, in which the libraries are installed.
+// With `--plain` after that, it writes them as they are served to DIRECTORY/web, for an agent with ORCH_UI_DIR.
 //
 // Each module in `web/lib` becomes one file with the libraries that it exports. Our own modules are joined too, because a
 // browser spends more time on a request than on a small module: `app.js` gets all that it imports at once, and each page its own.
@@ -9,7 +10,6 @@ import { dirname, join, relative, resolve } from "node:path";
 import { gzipSync } from "node:zlib";
 
 const out = resolve(process.argv[2] ?? "");
-const modules = join(out, "node_modules");
 /** @type {typeof import("esbuild")} */
 const esbuild = createRequire(join(out, "package.json"))("esbuild");
 
@@ -41,6 +41,18 @@ for (const path of filesBelow("web"))
 const WEB = resolve("web");
 
 /**
+ * A module, with the import that its markup needs. It comes last, so that errors have the lines of the file.
+ * @param {import("esbuild").OnLoadArgs} module
+ * @returns {import("esbuild").OnLoadResult}
+ */
+function withMarkup({ path }) {
+  const text = readFileSync(path, "utf8");
+  const hasMarkup = text.includes("</") || text.includes("/>");
+  const runtime = `import { Fragment, h } from "./${relative(dirname(path), join(WEB, "lib/core.js"))}";`;
+  return { contents: hasMarkup ? `${text}\n${runtime}` : text, loader: "jsx" };
+}
+
+/**
  * Joins our own modules. Libraries stay apart.
  * @param {import("esbuild").BuildOptions} options
  * @param {(module: string, isLazy: boolean) => string | undefined} [fileOf] The file that has an imported module, if it is not joined.
@@ -52,13 +64,15 @@ async function joinModules(options, fileOf) {
     const file = module.startsWith("lib/") ? module : fileOf?.(module, kind === "dynamic-import");
     return file && kind !== "entry-point" ? { path: `./${file}`, external: true } : undefined;
   };
-  const plugins = [
-    {
-      name: "leave apart",
-      setup: (/** @type {import("esbuild").PluginBuild} */ build) => build.onResolve({ filter: /\.js$/ }, leaveApart),
-    },
-  ];
+  /** @param {import("esbuild").PluginBuild} build */
+  const setup = (build) => {
+    build.onResolve({ filter: /\.js$/ }, leaveApart);
+    build.onLoad({ filter: /\.js$/ }, withMarkup);
+  };
+  const plugins = [{ name: "own modules", setup }];
   const form = /** @type {const} */ ({
+    // Calls of `h` are shorter than those of the runtime that `tsconfig.json` names for its types.
+    tsconfigRaw: { compilerOptions: { jsx: "react", jsxFactory: "h", jsxFragmentFactory: "Fragment" } },
     bundle: true,
     format: "esm",
     minify: true,
@@ -104,7 +118,7 @@ keep(
 // Copied, so that imports resolve to the installed libraries and not to those of a checkout's own `npm ci`.
 const entries = join(out, "lib");
 rmSync(entries, { recursive: true, force: true });
-mkdirSync(entries);
+mkdirSync(entries, { recursive: true });
 for (const path of filesBelow("web/lib")) writeFileSync(join(out, relative("web", path)), readFileSync(path));
 const built = esbuild.buildSync({
   absWorkingDir: out,
@@ -120,25 +134,37 @@ const built = esbuild.buildSync({
 for (const file of built.outputFiles) files.set(relative(join(out, "bundled"), file.path), file.contents);
 
 const packages = Object.keys(built.metafile.inputs).flatMap(
-  (it) => /node_modules\/((@[^/]+\/)?[^/]+)/.exec(it)?.[1] ?? [],
+  (it) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(it)?.[0] ?? [],
 );
-const licences = [...new Set(packages)].sort().map((name) => licence(join(modules, name)));
+const licences = [...new Set(packages)].sort().map((directory) => licence(join(out, directory)));
 files.set(
   "licences.txt",
   Buffer.from(`The web UI of orch contains these packages from npm.\n\n${licences.join("\n")}`),
 );
 
-const hash = createHash("sha256");
-const compressed = join(out, "compressed");
-rmSync(compressed, { recursive: true, force: true });
-const rows = [...files]
-  .sort(([a], [b]) => (a < b ? -1 : 1))
-  .map(([path, contents]) => {
-    hash.update(`${path} ${contents.length}\n`).update(contents);
-    const target = join(compressed, `${path}.gz`);
-    mkdirSync(dirname(target), { recursive: true });
-    writeFileSync(target, gzipSync(contents, { level: 9 }));
-    return `    ("${path}", include_bytes!(concat!(env!("OUT_DIR"), "/compressed/${path}.gz"))),\n`;
-  });
-writeFileSync(join(out, "files.rs"), `[\n${rows.join("")}]\n`);
-writeFileSync(join(out, "hash"), hash.digest("hex").slice(0, 16));
+function writePlain() {
+  for (const [path, contents] of files) {
+    mkdirSync(dirname(join(out, "web", path)), { recursive: true });
+    writeFileSync(join(out, "web", path), contents);
+  }
+}
+
+function writeForBinary() {
+  const hash = createHash("sha256");
+  const compressed = join(out, "compressed");
+  rmSync(compressed, { recursive: true, force: true });
+  const rows = [...files]
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .map(([path, contents]) => {
+      hash.update(`${path} ${contents.length}\n`).update(contents);
+      const target = join(compressed, `${path}.gz`);
+      mkdirSync(dirname(target), { recursive: true });
+      writeFileSync(target, gzipSync(contents, { level: 9 }));
+      return `    ("${path}", include_bytes!(concat!(env!("OUT_DIR"), "/compressed/${path}.gz"))),\n`;
+    });
+  writeFileSync(join(out, "files.rs"), `[\n${rows.join("")}]\n`);
+  writeFileSync(join(out, "hash"), hash.digest("hex").slice(0, 16));
+}
+
+if (process.argv[3] === "--plain") writePlain();
+else writeForBinary();

@@ -1,6 +1,2 @@
 /** @type {import("prettier").Config} */
-export default {
-  printWidth: 120,
-  // Prettier breaks HTML at spaces, but `htm` drops whitespace that contains a line break: words would run together.
-  embeddedLanguageFormatting: "off",
-};
+export default { printWidth: 120 };

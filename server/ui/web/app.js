@@ -6,28 +6,42 @@ import { Frame } from "./core/frame.js";
 import { Empty, Notice, Page } from "./core/parts.js";
 import { useRead } from "./core/read.js";
 import { isSignedOut, isTokenKnown, setToken, token } from "./core/session.js";
-import { html, render, signal, useEffect, useErrorBoundary } from "./lib/core.js";
+import { render, signal, useEffect, useErrorBoundary } from "./lib/core.js";
 import { lazy } from "./pages/job/lazy.js";
 import { findRoute } from "./routes.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 
-const NotFound = () => html`<${Page} title="Not found">
-  <${Empty} title="There is no page at this address"><a class="button" href=${link([])}>Go to the overview</a><//>
-<//>`;
+const NotFound = () => (
+  <Page title="Not found">
+    <Empty title="There is no page at this address">
+      <a class="button" href={link([])}>
+        Go to the overview
+      </a>
+    </Empty>
+  </Page>
+);
 
 /** @param {{error: unknown}} props */
 function Broken({ error }) {
-  const reload = html`<button type="button" class="button" onClick=${() => location.reload()}>Reload</button>`;
-  return html`<${Page} title="This page cannot be shown">
-    <${Notice} tone="bad" title=${String(error)} actions=${reload}><p>If the agent was upgraded, a reload gets its new pages.</p><//>
-  <//>`;
+  const reload = (
+    <button type="button" class="button" onClick={() => location.reload()}>
+      Reload
+    </button>
+  );
+  return (
+    <Page title="This page cannot be shown">
+      <Notice tone="bad" title={String(error)} actions={reload}>
+        <p>If the agent was upgraded, a reload gets its new pages.</p>
+      </Notice>
+    </Page>
+  );
 }
 
 /** @param {{children: Children}} props */
 function Guard({ children }) {
   const [error] = useErrorBoundary(reportError);
-  return error ? html`<${Broken} error=${error} />` : children;
+  return error ? <Broken error={error} /> : children;
 }
 
 const page = signal(/** @type {Children} */ (null));
@@ -41,11 +55,11 @@ async function open() {
   shownPath = path;
   const route = findRoute(address.peek().parts);
   const content = await route?.load().then(
-    (module) => html`<${module.default} ...${route.params} />`,
-    (error) => html`<${Broken} error=${error} />`,
+    (module) => <module.default {...route.params} />,
+    (error) => <Broken error={error} />,
   );
   if (path !== shownPath) return;
-  page.value = html`<${Guard} key=${path}>${content ?? html`<${NotFound} />`}<//>`;
+  page.value = <Guard key={path}>{content ?? <NotFound />}</Guard>;
   if (isFirst) return;
   scrollTo(0, 0);
   document.querySelector("main")?.focus({ preventScroll: true });
@@ -72,11 +86,11 @@ function App() {
   const hasNoRights = !!data && !data.Management && !data.Policies?.length;
   useEffect(() => void (isSignedOut.value = hasNoRights), [hasNoRights]);
   const needsNoToken = address.value.parts[0] === "settings";
-  return html`<${Frame}>${hasNoRights && !needsNoToken ? html`<${SignIn} />` : page.value}<//>`;
+  return <Frame>{hasNoRights && !needsNoToken ? <SignIn /> : page.value}</Frame>;
 }
 
 // No `await` at the top level: in the binary, pages import this module.
 void exchangeOneTimeToken().then(() => {
   address.subscribe(() => void open());
-  render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));
+  render(<App />, /** @type {HTMLElement} */ (document.getElementById("app")));
 });

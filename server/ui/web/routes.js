@@ -1,6 +1,5 @@
 // Which page an address opens. Nomad's addresses lead to the page that answers the same question.
 import { isCutOff } from "./core/read.js";
-import { html } from "./lib/core.js";
 import Applications from "./pages/apps/list.js";
 import { lazy } from "./pages/job/lazy.js";
 import Jobs from "./pages/jobs.js";
@@ -13,8 +12,8 @@ import Overview from "./pages/overview/page.js";
 
 const OwnAllocations = lazy(() => import("./pages/cut_off.js"));
 
-/** @type {(page: PageModule["default"]) => PageModule} A client without a server lists its own allocations in place of `page`. */
-const orOwnAllocations = (page) => ({ default: () => html`<${isCutOff.value ? OwnAllocations : page} />` });
+/** @type {(Shown: () => import("preact").ComponentChildren) => PageModule} A client without a server lists its own allocations instead. */
+const orOwnAllocations = (Shown) => ({ default: () => (isCutOff.value ? <OwnAllocations /> : <Shown />) });
 
 /** @type {[patterns: string, load: () => Promise<PageModule>][]} The first match counts. The pages where visits begin come with the frame. */
 const ROUTES = [

@@ -114,10 +114,9 @@ fn embedded(settings: &UiSettings, path: &str) -> Result<&'static [u8], Error> {
     settings.files.files.iter().find(|(name, _)| *name == path).map(|(_, contents)| *contents).ok_or_else(missing)
 }
 
-/// Libraries are left out: a checkout only has the modules that name them.
 fn from_checkout(settings: &UiSettings, path: &str) -> Option<Vec<u8>> {
     let checkout = settings.checkout.as_ref()?;
-    let plain = base_path(path).filter(|plain| !plain.starts_with("/lib/"))?;
+    let plain = base_path(path)?;
     std::fs::read(checkout.join(plain.trim_start_matches('/'))).ok()
 }
 

@@ -21,7 +21,7 @@ pub struct UiSettings {
     pub policy: BTreeMap<&'static str, Vec<String>>,
     /// The pages in the binary.
     pub files: UiFiles,
-    /// A checkout's `server/ui/web`, whose files take the place of those in the binary.
+    /// The output of `npm run watch` in a checkout, whose files take the place of those in the binary.
     pub checkout: Option<PathBuf>,
 }
 

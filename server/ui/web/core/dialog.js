@@ -1,5 +1,5 @@
 // Dialogs before a change, and notes after it.
-import { html, signal, useLayoutEffect, useRef, useState } from "../lib/core.js";
+import { signal, useLayoutEffect, useRef, useState } from "../lib/core.js";
 import { address } from "./address.js";
 import { Failure } from "./parts.js";
 
@@ -54,7 +54,11 @@ export function Modal({ label, kind, onClose, children }) {
       if (opener instanceof HTMLElement) opener.focus();
     };
   }, []);
-  return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${onClose}>${children}</dialog>`;
+  return (
+    <dialog ref={element} class={kind} aria-label={label} onClose={onClose}>
+      {children}
+    </dialog>
+  );
 }
 
 /** @param {{asked: Question}} props */
@@ -80,25 +84,42 @@ function Dialog({ asked }) {
     setBusy(false);
   };
   const isLocked = isBusy || (asked.typeName !== undefined && typed !== asked.typeName);
-  return html`<${Modal} label=${asked.title} onClose=${close}>
-    <form class="stack" onSubmit=${submit}>
-      <h2>${asked.title}</h2>
-      ${asked.body}
-      ${
-        asked.typeName !== undefined &&
-        html`<label class="field">
-        <span>Type <code>${asked.typeName}</code> to confirm</span>
-        <input autocomplete="off" onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} />
-      </label>`
-      }
-      ${error && html`<${Failure} error=${error} />`}
-      <div class="row end choices">
-        <button type="button" class="button" autofocus onClick=${close}>${asked.action ? "Cancel" : "Close"}</button>
-        ${asked.action && html`<button class="button ${asked.danger ? "danger solid" : "primary"}" disabled=${isLocked}>${asked.action}</button>`}
-      </div>
-    </form>
-  <//>`;
+  return (
+    <Modal label={asked.title} onClose={close}>
+      <form class="stack" onSubmit={submit}>
+        <h2>{asked.title}</h2>
+        {asked.body}
+        {asked.typeName !== undefined && (
+          <label class="field">
+            <span>
+              Type <code>{asked.typeName}</code> to confirm
+            </span>
+            <input autocomplete="off" onInput={(event) => setTyped(event.currentTarget.value)} />
+          </label>
+        )}
+        {error && <Failure error={error} />}
+        <div class="row end choices">
+          <button type="button" class="button" autofocus onClick={close}>
+            {asked.action ? "Cancel" : "Close"}
+          </button>
+          {asked.action && (
+            <button class={`button ${asked.danger ? "danger solid" : "primary"}`} disabled={isLocked}>
+              {asked.action}
+            </button>
+          )}
+        </div>
+      </form>
+    </Modal>
+  );
 }
 
-export const Dialogs = () => html`${question.value && html`<${Dialog} key=${question.value} asked=${question.value} />`}
-  <div class="notes" role="status">${notes.value.map((it) => html`<p key=${it}>${it.text}</p>`)}</div>`;
+export const Dialogs = () => (
+  <>
+    {question.value && <Dialog key={question.value} asked={question.value} />}
+    <div class="notes" role="status">
+      {notes.value.map((it) => (
+        <p key={it}>{it.text}</p>
+      ))}
+    </div>
+  </>
+);

@@ -1,5 +1,5 @@
 // The frame around every page: navigation, namespace, account, and the state of the connection.
-import { effect, html, useEffect, useState } from "../lib/core.js";
+import { effect, useEffect, useState } from "../lib/core.js";
 import {
   address,
   asset,
@@ -47,14 +47,28 @@ function Navigation() {
   /** @param {Destination} destination */
   const entry = ({ title, path, icon, also }) => {
     const isCurrent = here === path || also?.includes(here);
-    return html`<a key=${path} href=${link([path])} aria-current=${isCurrent ? "page" : undefined}><${Icon} name=${icon} />${title}</a>`;
+    return (
+      <a key={path} href={link([path])} aria-current={isCurrent ? "page" : undefined}>
+        <Icon name={icon} />
+        {title}
+      </a>
+    );
   };
   const unused = DESTINATIONS.filter((it) => it.isOptional && !data?.Features?.includes(it.path));
-  return html`<nav aria-label="Main">
-    ${DESTINATIONS.filter((it) => !unused.includes(it)).map(entry)}
-    <details open=${unused.some((it) => it.path === here)}><summary>More</summary>${unused.map(entry)}</details>
-    ${settings.links.map(([name, href]) => html`<a href=${externalLink(href)} target="_blank" rel="noopener noreferrer">${name} ↗</a>`)}
-  </nav>`;
+  return (
+    <nav aria-label="Main">
+      {DESTINATIONS.filter((it) => !unused.includes(it)).map(entry)}
+      <details open={unused.some((it) => it.path === here)}>
+        <summary>More</summary>
+        {unused.map(entry)}
+      </details>
+      {settings.links.map(([name, href]) => (
+        <a href={externalLink(href)} target="_blank" rel="noopener noreferrer">
+          {name} ↗
+        </a>
+      ))}
+    </nav>
+  );
 }
 
 /** The agent's own region answers, so that one can leave a region that is away. */
@@ -68,17 +82,26 @@ function RegionChoice() {
   const page = DESTINATIONS.find((it) => it.path === here || it.also?.includes(here))?.path ?? "";
   const chosen = region.value === own ? "" : region.value;
   const others = new Set([...names, chosen].filter((name) => name && name !== own));
-  return html`<select aria-label="Region" value=${chosen} onChange=${(/** @type {any} */ event) => chooseRegion(event.target.value, page)}>
-    <option value="">${own ?? "This region"}</option>${[...others].map((name) => html`<option value=${name}>${name}</option>`)}
-  </select>`;
+  return (
+    <select aria-label="Region" value={chosen} onChange={(event) => chooseRegion(event.currentTarget.value, page)}>
+      <option value="">{own ?? "This region"}</option>
+      {[...others].map((name) => (
+        <option value={name}>{name}</option>
+      ))}
+    </select>
+  );
 }
 
 function NamespaceChoice() {
   const read = useRead(afterToken("/namespaces"), { watch: ["Namespace"] });
   const names = new Set(["*", ...(read.data ?? []).map((it) => it.Name), namespace()]);
-  return html`<select aria-label="Namespace" value=${namespace()} onChange=${(/** @type {any} */ event) => chooseNamespace(event.target.value)}>
-    ${[...names].map((name) => html`<option value=${name}>${name === "*" ? (innerWidth < NARROW_PIXELS ? "All" : "All namespaces") : name}</option>`)}
-  </select>`;
+  return (
+    <select aria-label="Namespace" value={namespace()} onChange={(event) => chooseNamespace(event.currentTarget.value)}>
+      {[...names].map((name) => (
+        <option value={name}>{name === "*" ? (innerWidth < NARROW_PIXELS ? "All" : "All namespaces") : name}</option>
+      ))}
+    </select>
+  );
 }
 
 function Account() {
@@ -91,7 +114,12 @@ function Account() {
   )
     return null;
   const name = token.value && data ? data.Name || "Your token" : "Sign in";
-  return html`<a class="button account" href=${link(["settings", "tokens"])}><${Icon} name="access" /><span>${name}</span></a>`;
+  return (
+    <a class="button account" href={link(["settings", "tokens"])}>
+      <Icon name="access" />
+      <span>{name}</span>
+    </a>
+  );
 }
 
 function Outage() {
@@ -100,28 +128,44 @@ function Outage() {
   // Status 403 comes without the header `X-Orch-Cut-Off`. Only a server refuses this route, so one is connected.
   useEffect(() => void (error?.status === 403 && (isCutOff.value = false)), [error]);
   if (isCutOff.value && error?.status !== 0) {
-    const own = html`<a class="button" href=${link([])}>Allocations on this node</a>`;
-    return html`<${Notice} tone="warn" title="This node has no connection to a server" actions=${own}>
-      <p>You see only what runs here, with its logs and files. The other pages return when the node reaches a server.</p>
-    <//>`;
+    const own = (
+      <a class="button" href={link([])}>
+        Allocations on this node
+      </a>
+    );
+    return (
+      <Notice tone="warn" title="This node has no connection to a server" actions={own}>
+        <p>
+          You see only what runs here, with its logs and files. The other pages return when the node reaches a server.
+        </p>
+      </Notice>
+    );
   }
   if (lostAt.value) {
     const age = duration(Math.max(now.value - lostAt.value, 0));
-    return html`<${Notice} tone="warn" title="No connection to the agent"><p>What you see is ${age} old. The page keeps trying.</p><//>`;
+    return (
+      <Notice tone="warn" title="No connection to the agent">
+        <p>What you see is {age} old. The page keeps trying.</p>
+      </Notice>
+    );
   }
-  const servers = html`<a class="button" href=${link(["servers"])}>Servers</a>`;
-  return hasLeader.value
-    ? null
-    : html`<${Notice} tone="bad" title="The cluster has no leader" actions=${servers}>
-        <p>Tasks keep running, but nothing can be changed, and what you see may be old.</p>
-      <//>`;
+  const servers = (
+    <a class="button" href={link(["servers"])}>
+      Servers
+    </a>
+  );
+  return hasLeader.value ? null : (
+    <Notice tone="bad" title="The cluster has no leader" actions={servers}>
+      <p>Tasks keep running, but nothing can be changed, and what you see may be old.</p>
+    </Notice>
+  );
 }
 
 /** The palette's code is loaded after the first page. */
 function LazyPalette() {
   const [module, setModule] = useState(/** @type {typeof import("./palette.js") | null} */ (null));
   useEffect(() => void import("./palette.js").then(setModule), []);
-  return module && isPaletteOpen.value ? html`<${module.Palette} />` : null;
+  return module && isPaletteOpen.value ? <module.Palette /> : null;
 }
 
 /** @param {{children: import("preact").ComponentChildren}} props */
@@ -129,28 +173,62 @@ export function Frame({ children }) {
   const [isMenuOpen, setMenuOpen] = useState(false);
   useEffect(() => setMenuOpen(false), [address.value]);
   const { text, background, color } = settings.label;
-  return html`<a class="skip button" href="#main">Skip to the page</a>
-    <header class="top">
-      <button type="button" class="icon-button menu" aria-label="Menu" aria-expanded=${isMenuOpen} onClick=${() => setMenuOpen(!isMenuOpen)}>
-        <${Icon} name="menu" />
-      </button>
-      <a class="brand" href=${link([])}><img src=${asset("icon.svg")} alt="" width="24" height="24" /><span>orch</span></a>
-      ${text && html`<span class="label" style=${{ backgroundColor: background, color }}>${text}</span>`}
-      <button type="button" class="find" aria-label="Find anything Ctrl K" onClick=${() => (isPaletteOpen.value = true)}>
-        <${Icon} name="search" /><span>Find anything </span><kbd>Ctrl K</kbd>
-      </button>
-      <${RegionChoice} />
-      <${NamespaceChoice} />
-      <${Account} />
-    </header>
-    <aside class="side ${isMenuOpen ? "open" : ""}">
-      <${Navigation} />
-      <div class="side-foot">
-        <${State} of=${lostAt.value ? "offline" : "live"} tone=${lostAt.value ? "warn" : "good"} />
-        <a href=${link(["settings", "user-settings"])}>Settings</a>
-        <button type="button" onClick=${showKeys}>Shortcuts</button>
-      </div>
-    </aside>
-    <main id="main" tabindex="-1"><div class="outage" role="status"><${Outage} /></div>${children}</main>
-    <${Dialogs} /><${LazyPalette} />`;
+  return (
+    <>
+      <a class="skip button" href="#main">
+        Skip to the page
+      </a>
+      <header class="top">
+        <button
+          type="button"
+          class="icon-button menu"
+          aria-label="Menu"
+          aria-expanded={isMenuOpen}
+          onClick={() => setMenuOpen(!isMenuOpen)}
+        >
+          <Icon name="menu" />
+        </button>
+        <a class="brand" href={link([])}>
+          <img src={asset("icon.svg")} alt="" width="24" height="24" />
+          <span>orch</span>
+        </a>
+        {text && (
+          <span class="label" style={{ backgroundColor: background, color }}>
+            {text}
+          </span>
+        )}
+        <button
+          type="button"
+          class="find"
+          aria-label="Find anything Ctrl K"
+          onClick={() => (isPaletteOpen.value = true)}
+        >
+          <Icon name="search" />
+          <span>Find anything </span>
+          <kbd>Ctrl K</kbd>
+        </button>
+        <RegionChoice />
+        <NamespaceChoice />
+        <Account />
+      </header>
+      <aside class={`side ${isMenuOpen ? "open" : ""}`}>
+        <Navigation />
+        <div class="side-foot">
+          <State of={lostAt.value ? "offline" : "live"} tone={lostAt.value ? "warn" : "good"} />
+          <a href={link(["settings", "user-settings"])}>Settings</a>
+          <button type="button" onClick={showKeys}>
+            Shortcuts
+          </button>
+        </div>
+      </aside>
+      <main id="main" tabindex={-1}>
+        <div class="outage" role="status">
+          <Outage />
+        </div>
+        {children}
+      </main>
+      <Dialogs />
+      <LazyPalette />
+    </>
+  );
 }

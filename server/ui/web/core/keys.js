@@ -1,5 +1,5 @@
 // Keyboard shortcuts. None changes the cluster: they move the focus, open pages, or press an element with `data-key`.
-import { html, signal } from "../lib/core.js";
+import { signal } from "../lib/core.js";
 import { link, navigate } from "./address.js";
 import { ask } from "./dialog.js";
 
@@ -43,7 +43,18 @@ const HELP = [
 export function showKeys() {
   ask({
     title: "Shortcuts",
-    body: html`<dl class="keys">${HELP.map(([keys, text]) => html`<div><dt><kbd>${keys}</kbd></dt><dd>${text}</dd></div>`)}</dl>`,
+    body: (
+      <dl class="keys">
+        {HELP.map(([keys, text]) => (
+          <div>
+            <dt>
+              <kbd>{keys}</kbd>
+            </dt>
+            <dd>{text}</dd>
+          </div>
+        ))}
+      </dl>
+    ),
   });
 }
 

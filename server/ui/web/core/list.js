@@ -1,5 +1,5 @@
 // Tables, and lists that the server filters and cuts into pages.
-import { html, useEffect, useRef, useState } from "../lib/core.js";
+import { useEffect, useRef, useState } from "../lib/core.js";
 import { param, setParams, settings } from "./address.js";
 import { quote } from "./api.js";
 import { hasNotes } from "./dialog.js";
@@ -58,7 +58,7 @@ function useSteadyOrder(rows, rowKey, isHeld) {
  * @param {Column<T>[]} columns
  */
 function useFittingColumns(columns) {
-  const table = useRef(/** @type {HTMLElement | null} */ (null));
+  const table = useRef(/** @type {HTMLTableElement | null} */ (null));
   const [dropped, setDropped] = useState(0);
   const minor = columns.filter((it) => it.kind?.includes("minor"));
   useEffect(() => {
@@ -82,10 +82,18 @@ function Heading({ column, defaultSort }) {
   const { title, kind, sort } = column;
   const [isSorted, isReversed] = [!!sort && (param("sort") || defaultSort) === sort, param("desc") === "true"];
   const choose = () => setParams({ sort, desc: isSorted && !isReversed, nextToken: "" });
-  const text = kind?.includes("actions") ? html`<span class="unseen">${title}</span>` : title;
-  return html`<th scope="col" class=${kind} aria-sort=${isSorted ? (isReversed ? "descending" : "ascending") : undefined}>
-    ${sort ? html`<button type="button" onClick=${choose}>${text}</button>` : text}
-  </th>`;
+  const text = kind?.includes("actions") ? <span class="unseen">{title}</span> : title;
+  return (
+    <th scope="col" class={kind} aria-sort={isSorted ? (isReversed ? "descending" : "ascending") : undefined}>
+      {sort ? (
+        <button type="button" onClick={choose}>
+          {text}
+        </button>
+      ) : (
+        text
+      )}
+    </th>
+  );
 }
 
 /**
@@ -104,8 +112,9 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
   const chosen = shown.filter((row) => ticked.includes(rowKey(row)));
   const canTick = bulk.length > 0 && !settings.readOnly;
   /** @type {(name: string, isOn: boolean, next: (ticked: string[]) => string[]) => Children} */
-  const box = (name, isOn, next) =>
-    html`<input type="checkbox" aria-label="Select ${name}" checked=${isOn} onChange=${() => setTicked(next)} />`;
+  const box = (name, isOn, next) => (
+    <input type="checkbox" aria-label={`Select ${name}`} checked={isOn} onChange={() => setTicked(next)} />
+  );
   // Preact skips an element that is the same object as in the last render.
   const rendered = useRef(/** @type {Map<string, Children>} */ (new Map()));
   const earlier = rendered.current;
@@ -115,40 +124,70 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
     const key = rowKey(row);
     const isTicked = ticked.includes(key);
     const inputs = rowInputs && JSON.stringify([key, isTicked, fitting.length, rowInputs(row)]);
-    const element =
-      (inputs && earlier.get(inputs)) ??
-      html`<tr key=${key}>
-      ${canTick && html`<td class="tick">${box(rowName(row), isTicked, (all) => (isTicked ? all.filter((it) => it !== key) : [...all, key]))}</td>`}
-      ${fitting.map((column) => html`<td class=${column.kind} data-title=${column.title}>${column.cell(row)}</td>`)}
-    </tr>`;
+    const element = (inputs && earlier.get(inputs)) ?? (
+      <tr key={key}>
+        {canTick && (
+          <td class="tick">
+            {box(rowName(row), isTicked, (all) => (isTicked ? all.filter((it) => it !== key) : [...all, key]))}
+          </td>
+        )}
+        {fitting.map((column) => (
+          <td class={column.kind} data-title={column.title}>
+            {column.cell(row)}
+          </td>
+        ))}
+      </tr>
+    );
     if (inputs) rendered.current.set(inputs, element);
     return element;
   };
   const areAllTicked = chosen.length === shown.length;
-  return html`<div class="table card" tabindex="0" role="group" aria-label=${label}>
-      <table ref=${table} aria-label=${label} class=${columns.length + Number(canTick) >= DENSE_COLUMNS ? "dense" : undefined}>
-        <thead><tr>
-          ${canTick && html`<th class="tick">${box("all", areAllTicked, () => (areAllTicked ? [] : shown.map(rowKey)))}</th>`}
-          ${fitting.map((column) => html`<${Heading} column=${column} defaultSort=${defaultSort} />`)}
-        </tr></thead>
-        <tbody onPointerMove=${() => setPointer(true)} onPointerLeave=${() => setPointer(false)}
-          onFocusIn=${(/** @type {any} */ event) => setFocus(event.target.matches("a:focus-visible"))} onFocusOut=${() => setFocus(false)}>
-          ${shown.slice(0, drawn).map(line)}
-        </tbody>
-      </table>
-    </div>
-    ${
-      rows.length > shown.length &&
-      html`<p class="muted">Rows stay in place while you point at them. Move away to see ${count(rows.length - shown.length, "new row")}.</p>`
-    }
-    ${
-      chosen.length > 0 &&
-      html`<div class="bulk row card">
-      <strong>${chosen.length} selected</strong>
-      ${bulk.map((it) => html`<${Action} onClick=${() => it.run(chosen)}>${it.label}<//>`)}
-      <button type="button" class="button" onClick=${() => setTicked([])}>Clear</button>
-    </div>`
-    }`;
+  return (
+    <>
+      <div class="table card" tabindex={0} role="group" aria-label={label}>
+        <table
+          ref={table}
+          aria-label={label}
+          class={columns.length + Number(canTick) >= DENSE_COLUMNS ? "dense" : undefined}
+        >
+          <thead>
+            <tr>
+              {canTick && (
+                <th class="tick">{box("all", areAllTicked, () => (areAllTicked ? [] : shown.map(rowKey)))}</th>
+              )}
+              {fitting.map((column) => (
+                <Heading column={column} defaultSort={defaultSort} />
+              ))}
+            </tr>
+          </thead>
+          <tbody
+            onPointerMove={() => setPointer(true)}
+            onPointerLeave={() => setPointer(false)}
+            onFocusIn={(event) => setFocus(event.currentTarget.querySelector("a:focus-visible") !== null)}
+            onFocusOut={() => setFocus(false)}
+          >
+            {shown.slice(0, drawn).map(line)}
+          </tbody>
+        </table>
+      </div>
+      {rows.length > shown.length && (
+        <p class="muted">
+          Rows stay in place while you point at them. Move away to see {count(rows.length - shown.length, "new row")}.
+        </p>
+      )}
+      {chosen.length > 0 && (
+        <div class="bulk row card">
+          <strong>{chosen.length} selected</strong>
+          {bulk.map((it) => (
+            <Action onClick={() => it.run(chosen)}>{it.label}</Action>
+          ))}
+          <button type="button" class="button" onClick={() => setTicked([])}>
+            Clear
+          </button>
+        </div>
+      )}
+    </>
+  );
 }
 
 /**
@@ -159,8 +198,8 @@ export function FilterLine({ label, hint, children }) {
   const timer = useRef(0);
   const [typed, setTyped] = useState(/** @type {string | null} */ (null));
   useEffect(() => () => clearTimeout(timer.current), []);
-  /** @param {{target: HTMLInputElement}} event */
-  const onInput = ({ target: { value } }) => {
+  /** @param {{currentTarget: HTMLInputElement}} event */
+  const onInput = ({ currentTarget: { value } }) => {
     setTyped(value);
     clearTimeout(timer.current);
     timer.current = window.setTimeout(
@@ -168,13 +207,22 @@ export function FilterLine({ label, hint, children }) {
       120,
     );
   };
-  return html`<div class="row toolbar">
-    <label class="search">
-      <${Icon} name="search" />
-      <input type="search" data-key="F" aria-label=${label} placeholder=${hint ?? label} value=${typed ?? searchText()} onInput=${onInput} />
-    </label>
-    ${children}
-  </div>`;
+  return (
+    <div class="row toolbar">
+      <label class="search">
+        <Icon name="search" />
+        <input
+          type="search"
+          data-key="F"
+          aria-label={label}
+          placeholder={hint ?? label}
+          value={typed ?? searchText()}
+          onInput={onInput}
+        />
+      </label>
+      {children}
+    </div>
+  );
 }
 
 /** The text of the filter line. Nomad's addresses have it in `filter`. */
@@ -236,19 +284,44 @@ export function List({ route, params = {}, watch, every, search, hint, tools, em
   const isEmpty = read.data?.length === 0 && !text && !start;
 
   /** @param {unknown[]} rows */
-  const page = (rows) => html`${
-    rows.length
-      ? html`<${Rows} ...${table} rows=${rows} isWhole=${!start && !next} />`
-      : html`<${Empty} title=${text ? `The filter hides all ${what}` : `No more ${what}`} />`
-  }
-    ${
-      (start || next) &&
-      html`<nav class="row end" aria-label="Pages of ${what}">
-      ${total && html`<span class="muted">${rows.length} of ${number(Number(total))}</span>`}
-      <button type="button" class="button" data-key="[" disabled=${!start} onClick=${() => setParams({ nextToken: earlier.current.pop() })}>Previous</button>
-      <button type="button" class="button" data-key="]" disabled=${!next} onClick=${forward}>Next</button>
-    </nav>`
-    }`;
-  return html`${search && (!isEmpty || tools) && html`<${FilterLine} label="Filter ${what}" hint=${hint}>${tools}<//>`}
-    ${isEmpty ? empty : loaded(read, what, page)}`;
+  const page = (rows) => (
+    <>
+      {rows.length ? (
+        <Rows {...table} rows={/** @type {T[]} */ (rows)} isWhole={!start && !next} />
+      ) : (
+        <Empty title={text ? `The filter hides all ${what}` : `No more ${what}`} />
+      )}
+      {(start || next) && (
+        <nav class="row end" aria-label={`Pages of ${what}`}>
+          {total && (
+            <span class="muted">
+              {rows.length} of {number(Number(total))}
+            </span>
+          )}
+          <button
+            type="button"
+            class="button"
+            data-key="["
+            disabled={!start}
+            onClick={() => setParams({ nextToken: earlier.current.pop() })}
+          >
+            Previous
+          </button>
+          <button type="button" class="button" data-key="]" disabled={!next} onClick={forward}>
+            Next
+          </button>
+        </nav>
+      )}
+    </>
+  );
+  return (
+    <>
+      {search && (!isEmpty || tools) && (
+        <FilterLine label={`Filter ${what}`} hint={hint}>
+          {tools}
+        </FilterLine>
+      )}
+      {isEmpty ? empty : loaded(read, what, page)}
+    </>
+  );
 }

@@ -1,5 +1,5 @@
 // The palette: finds pages, objects and actions by a few letters.
-import { html, useEffect, useLayoutEffect, useState } from "../lib/core.js";
+import { useEffect, useLayoutEffect, useState } from "../lib/core.js";
 import { allocationLink, jobLink, link, logsLink, namespace, navigate, nodeLink, settings } from "./address.js";
 import { get, put, quote } from "./api.js";
 import { Modal } from "./dialog.js";
@@ -137,18 +137,40 @@ export function Palette() {
     choose(entries[position]);
   });
   useEffect(() => document.getElementById(`entry-${position}`)?.scrollIntoView({ block: "nearest" }), [position]);
-  return html`<${Modal} label="Find anything" kind="palette" onClose=${close}>
-    <input type="text" role="combobox" aria-label="Find anything" aria-controls="entries" aria-expanded=${entries.length > 0} autocomplete="off"
-      aria-activedescendant=${entries.length ? `entry-${position}` : undefined} placeholder="A job, node, variable, ID, or “restart web”"
-      onInput=${(/** @type {any} */ event) => (setTyped(event.target.value), setPosition(0), setIsChosen(false))} onKeyDown=${onKeyDown} />
-    <ul id="entries" role="listbox" aria-label="Results" hidden=${!entries.length}>
-      ${entries.map(
-        (entry, index) => html`<li id="entry-${index}" role="option" aria-selected=${index === position}
-        onClick=${() => choose(entry)} onPointerMove=${() => setPosition(index)}>
-        <${Icon} name=${entry.icon} /><span>${entry.text}</span><span class="muted">${entry.kind}</span>
-      </li>`,
+  return (
+    <Modal label="Find anything" kind="palette" onClose={close}>
+      <input
+        type="text"
+        role="combobox"
+        aria-label="Find anything"
+        aria-controls="entries"
+        aria-expanded={entries.length > 0}
+        autocomplete="off"
+        aria-activedescendant={entries.length ? `entry-${position}` : undefined}
+        placeholder="A job, node, variable, ID, or “restart web”"
+        onInput={(event) => (setTyped(event.currentTarget.value), setPosition(0), setIsChosen(false))}
+        onKeyDown={onKeyDown}
+      />
+      <ul id="entries" role="listbox" aria-label="Results" hidden={!entries.length}>
+        {entries.map((entry, index) => (
+          <li
+            id={`entry-${index}`}
+            role="option"
+            aria-selected={index === position}
+            onClick={() => choose(entry)}
+            onPointerMove={() => setPosition(index)}
+          >
+            <Icon name={entry.icon} />
+            <span>{entry.text}</span>
+            <span class="muted">{entry.kind}</span>
+          </li>
+        ))}
+      </ul>
+      {!entries.length && (
+        <p class="padded muted" role="status">
+          {found ? found.error || "Nothing has this in its name." : "Searching…"}
+        </p>
       )}
-    </ul>
-    ${!entries.length && html`<p class="padded muted" role="status">${found ? found.error || "Nothing has this in its name." : "Searching…"}</p>`}
-  <//>`;
+    </Modal>
+  );
 }

@@ -1,5 +1,5 @@
 // The components that all pages share.
-import { html, signal, useEffect, useId, useState } from "../lib/core.js";
+import { signal, useEffect, useId, useState } from "../lib/core.js";
 import { address, asset, link, settings } from "./address.js";
 import { codeOf } from "./api.js";
 import { duration, millis, short, withShortIds } from "./format.js";
@@ -41,8 +41,11 @@ const ICONS = {
 /** @typedef {keyof typeof ICONS} IconName */
 
 /** @param {{name: IconName}} props */
-export const Icon = ({ name }) =>
-  html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
+export const Icon = ({ name }) => (
+  <svg class="icon" viewBox="0 0 16 16" aria-hidden="true">
+    <path d={ICONS[name]} />
+  </svg>
+);
 
 /** @typedef {"good" | "busy" | "warn" | "bad" | "idle"} Tone */
 
@@ -62,8 +65,12 @@ export const toneOf = (state) => STATES.find(([, words]) => words.split(" ").inc
  * A state as a word, a colour and a shape.
  * @param {{of: string, tone?: Tone, icon?: IconName}} props
  */
-export const State = ({ of, tone = toneOf(of), icon = tone }) =>
-  html`<span class="state ${tone}"><${Icon} name=${icon} />${of === "scaled_to_zero" ? "scaled to 0" : of.replace("_", " ")}</span>`;
+export const State = ({ of, tone = toneOf(of), icon = tone }) => (
+  <span class={`state ${tone}`}>
+    <Icon name={icon} />
+    {of === "scaled_to_zero" ? "scaled to 0" : of.replace("_", " ")}
+  </span>
+);
 
 /** The present time, to the second. */
 export const now = signal(Date.now());
@@ -72,12 +79,17 @@ setInterval(() => document.hidden || (now.value = Date.now()), 1000);
 /** @param {{at: number | string | null | undefined}} props Nanoseconds since 1970, or RFC 3339. */
 export function Time({ at }) {
   const ms = millis(at);
-  if (!ms) return html`<span class="muted">–</span>`;
+  if (!ms) return <span class="muted">–</span>;
   const age = Math.max(now.value, Date.now()) - ms;
   const text = Math.abs(age) < 2000 ? "now" : age > 0 ? `${duration(age)} ago` : `in ${duration(age)}`;
   // Formatting a local time is slow, and this runs each second for each row.
-  const describe = (/** @type {{target: HTMLElement}} */ event) => (event.target.title = new Date(ms).toLocaleString());
-  return html`<time datetime=${new Date(ms).toISOString()} onPointerEnter=${describe}>${text}</time>`;
+  const describe = (/** @type {{currentTarget: HTMLElement}} */ event) =>
+    (event.currentTarget.title = new Date(ms).toLocaleString());
+  return (
+    <time datetime={new Date(ms).toISOString()} onPointerEnter={describe}>
+      {text}
+    </time>
+  );
 }
 
 /** @param {{text: string}} props A sentence of the agent. Its times become relative, and its words in backticks code. */
@@ -87,11 +99,7 @@ export const Sentence = ({ text }) =>
     .replace(/, until (?=\d{4}-)/, ", ends ")
     .split(/(\d{4}-\d\d-\d\dT[\d:.]+Z|`[^`]+`)/)
     .map((part, index) =>
-      index % 2 === 0
-        ? part
-        : part.startsWith("`")
-          ? html`<code>${part.slice(1, -1)}</code>`
-          : html`<${Time} at=${part} />`,
+      index % 2 === 0 ? part : part.startsWith("`") ? <code>{part.slice(1, -1)}</code> : <Time at={part} />,
     );
 
 /** @param {{text: string, what: string}} props */
@@ -106,30 +114,59 @@ export function Copy({ text, what }) {
     );
     setCopied(document.execCommand("copy"));
   };
-  return html`<button type="button" class="icon-button" aria-label="Copy ${what}" title="Copy" onClick=${copy} onBlur=${() => setCopied(false)}>
-    <${Icon} name=${isCopied ? "good" : "copy"} />
-  </button>`;
+  return (
+    <button
+      type="button"
+      class="icon-button"
+      aria-label={`Copy ${what}`}
+      title="Copy"
+      onClick={copy}
+      onBlur={() => setCopied(false)}
+    >
+      <Icon name={isCopied ? "good" : "copy"} />
+    </button>
+  );
 }
 
 /** @param {{id: string, href?: string}} props */
 export const Id = ({ id, href }) =>
-  href
-    ? html`<a class="mono" href=${href} title=${id}>${short(id)}</a>`
-    : html`<span class="mono id" title=${id}>${short(id)}<${Copy} text=${id} what="the ID" /></span>`;
+  href ? (
+    <a class="mono" href={href} title={id}>
+      {short(id)}
+    </a>
+  ) : (
+    <span class="mono id" title={id}>
+      {short(id)}
+      <Copy text={id} what="the ID" />
+    </span>
+  );
 
 /** @param {{text: string}} props A command to type. */
-export const Command = ({ text }) =>
-  html`<span class="command"><code>${text}</code><${Copy} text=${text} what="the command" /></span>`;
+export const Command = ({ text }) => (
+  <span class="command">
+    <code>{text}</code>
+    <Copy text={text} what="the command" />
+  </span>
+);
 
 /**
  * A bar, and its figures as text beside it. With `used`, the bar of `value` is pale, and that of `used` lies on it.
- * @param {{value: number, used?: number, max: number, tone?: Tone, children: Children}} props
+ * @param {{value: number, used?: number, max: number, tone?: Tone, children?: Children}} props
  */
 export function Bar({ value, used, max, tone, children }) {
   /** @param {number} amount */
-  const fill = (amount) =>
-    html`<span class="fill ${tone ?? ""}" style=${{ width: `${Math.min((100 * amount) / (max || 1), 100)}%` }} />`;
-  return html`<span class="bar"><span class="track">${fill(value)}${used !== undefined && fill(used)}</span>${children}</span>`;
+  const fill = (amount) => (
+    <span class={`fill ${tone ?? ""}`} style={{ width: `${Math.min((100 * amount) / (max || 1), 100)}%` }} />
+  );
+  return (
+    <span class="bar">
+      <span class="track">
+        {fill(value)}
+        {used !== undefined && fill(used)}
+      </span>
+      {children}
+    </span>
+  );
 }
 
 /**
@@ -137,8 +174,11 @@ export function Bar({ value, used, max, tone, children }) {
  * @param {{onClick: () => unknown, kind?: "primary" | "danger", small?: boolean, label?: string, children: Children}} props
  */
 export const Action = ({ onClick, kind, small, label, children }) =>
-  !settings.readOnly &&
-  html`<button type="button" class="button ${kind ?? ""} ${small ? "small" : ""}" aria-label=${label} onClick=${onClick}>${children}</button>`;
+  !settings.readOnly && (
+    <button type="button" class={`button ${kind ?? ""} ${small ? "small" : ""}`} aria-label={label} onClick={onClick}>
+      {children}
+    </button>
+  );
 
 /** @typedef {[text: string, href: string]} Link */
 
@@ -148,9 +188,15 @@ function Tabs({ tabs }) {
   const current =
     tabs.filter(([, href]) => here.startsWith(`${href.split("?")[0]}/`)).sort((a, b) => b[1].length - a[1].length)[0] ??
     tabs[0];
-  return html`<nav class="tabs" aria-label="Sections">
-    ${tabs.map((tab) => html`<a href=${tab[1]} aria-current=${tab === current ? "page" : undefined}>${tab[0]}</a>`)}
-  </nav>`;
+  return (
+    <nav class="tabs" aria-label="Sections">
+      {tabs.map((tab) => (
+        <a href={tab[1]} aria-current={tab === current ? "page" : undefined}>
+          {tab[0]}
+        </a>
+      ))}
+    </nav>
+  );
 }
 
 /**
@@ -161,60 +207,125 @@ export function Page({ title, state, crumbs, note, actions, tabs, children }) {
   useEffect(() => {
     document.title = [title, state?.replaceAll("_", " "), settings.label.text || "orch"].filter(Boolean).join(" · ");
   }, [title, state]);
-  return html`<header class="page-head">
-      <div class="page-title">
-        ${crumbs && html`<nav class="crumbs" aria-label="Path">${crumbs.map(([text, href]) => html`<a href=${href}>${text}</a>`)}</nav>`}
-        <div class="row"><h1>${title}</h1>${state && html`<${State} of=${state} />`}</div>
-        ${note && html`<div class="muted">${note}</div>`}
-      </div>
-      ${actions && html`<div class="row">${actions}</div>`}
-    </header>
-    ${tabs && html`<${Tabs} tabs=${tabs} />`}${children}`;
+  return (
+    <>
+      <header class="page-head">
+        <div class="page-title">
+          {crumbs && (
+            <nav class="crumbs" aria-label="Path">
+              {crumbs.map(([text, href]) => (
+                <a href={href}>{text}</a>
+              ))}
+            </nav>
+          )}
+          <div class="row">
+            <h1>{title}</h1>
+            {state && <State of={state} />}
+          </div>
+          {note && <div class="muted">{note}</div>}
+        </div>
+        {actions && <div class="row">{actions}</div>}
+      </header>
+      {tabs && <Tabs tabs={tabs} />}
+      {children}
+    </>
+  );
 }
 
 /** @param {{title: string, aside?: Children, children: Children}} props */
 export function Section({ title, aside, children }) {
   const id = useId();
-  return html`<section aria-labelledby=${id}>
-    <div class="section-head"><h2 id=${id}>${title}</h2>${aside && html`<div class="row">${aside}</div>`}</div>
-    ${children}
-  </section>`;
+  return (
+    <section aria-labelledby={id}>
+      <div class="section-head">
+        <h2 id={id}>{title}</h2>
+        {aside && <div class="row">{aside}</div>}
+      </div>
+      {children}
+    </section>
+  );
 }
 
-/** @param {{facts: [name: string, value: Children][]}} props Facts without a value are left out. */
-export const Facts = ({ facts }) => html`<dl class="facts card">
-  ${facts.map(([name, value]) => (value || value === 0) && html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`).filter(Boolean)}
-</dl>`;
+/** @typedef {[name: string, value: Children]} Fact */
+
+/** @param {{facts: Fact[]}} props Facts without a value are left out. */
+export const Facts = ({ facts }) => (
+  <dl class="facts card">
+    {facts
+      .map(
+        ([name, value]) =>
+          (value || value === 0) && (
+            <div key={name}>
+              <dt>{name}</dt>
+              <dd>{value}</dd>
+            </div>
+          ),
+      )
+      .filter(Boolean)}
+  </dl>
+);
 
 /** @param {{tone: Tone, title: Children, actions?: Children, children?: Children}} props */
-export const Notice = ({ tone, title, actions, children }) => html`<div class="notice ${tone}">
-  <${Icon} name=${tone} />
-  <div class="notice-text"><strong>${title}</strong>${children}</div>
-  ${actions && html`<div class="row">${actions}</div>`}
-</div>`;
+export const Notice = ({ tone, title, actions, children }) => (
+  <div class={`notice ${tone}`}>
+    <Icon name={tone} />
+    <div class="notice-text">
+      <strong>{title}</strong>
+      {children}
+    </div>
+    {actions && <div class="row">{actions}</div>}
+  </div>
+);
 
 /** @param {{title: string, children?: Children}} props Says why there is nothing, and what to do. */
-export const Empty = ({ title, children }) => html`<div class="empty card"><strong>${title}</strong>${children}</div>`;
+export const Empty = ({ title, children }) => (
+  <div class="empty card">
+    <strong>{title}</strong>
+    {children}
+  </div>
+);
 
 /** @param {{error: unknown, what?: string}} props `what` is the thing that could not be read. */
 export function Failure({ error, what }) {
   const { status, message } = /** @type {{status?: number, message: string}} */ (error);
   const code = codeOf(error);
-  if (code === "no_server")
-    return html`<${Empty} title="Only a server knows ${what ?? "this"}" />`;
+  if (code === "no_server") return <Empty title={`Only a server knows ${what ?? "this"}`} />;
   if (code === "no_path_to_node")
-    return html`<div role="alert"><${Notice} tone="warn" title="The node does not answer" /></div>`;
+    return (
+      <div role="alert">
+        <Notice tone="warn" title="The node does not answer" />
+      </div>
+    );
   if (status === 404 && what)
-    return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
+    return (
+      <Empty title={`Cannot find ${what}`}>
+        <p>It may have been removed. The agent says: {message}</p>
+      </Empty>
+    );
   const needsToken = ["permission_denied", "invalid_token", "needs_owner", "needs_local_token"].includes(code);
-  if (!needsToken) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;
+  if (!needsToken)
+    return (
+      <div role="alert">
+        <Notice tone="bad" title={message} />
+      </div>
+    );
   if (!isTokenKnown.value) return null;
   const title =
     token.value && code === "permission_denied"
       ? `Your token may not ${what ? `read ${what}` : "do this"}`
       : "This needs a valid token";
-  const signIn = html`<a class="button" href=${link(["settings", "tokens"], { back: location.pathname + location.search })}>Sign in</a>`;
-  return html`<div role="alert"><${Notice} tone="warn" title=${title} actions=${signIn}><p>The agent says: ${message}</p><//></div>`;
+  const signIn = (
+    <a class="button" href={link(["settings", "tokens"], { back: location.pathname + location.search })}>
+      Sign in
+    </a>
+  );
+  return (
+    <div role="alert">
+      <Notice tone="warn" title={title} actions={signIn}>
+        <p>The agent says: {message}</p>
+      </Notice>
+    </div>
+  );
 }
 
 /**
@@ -227,9 +338,7 @@ export function Failure({ error, what }) {
  */
 export function loaded(read, what, render) {
   if (read.data !== undefined) return render(read.data);
-  return read.error
-    ? html`<${Failure} error=${read.error} what=${what} />`
-    : html`<p class="loading muted">Loading ${what}…</p>`;
+  return read.error ? <Failure error={read.error} what={what} /> : <p class="loading muted">Loading {what}…</p>;
 }
 
 /**

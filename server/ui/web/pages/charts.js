@@ -2,7 +2,7 @@
 import { number } from "../core/format.js";
 import { loadStyle } from "../core/parts.js";
 import { uPlot } from "../lib/charts.js";
-import { html, useEffect, useRef, useState } from "../lib/core.js";
+import { useEffect, useRef, useState } from "../lib/core.js";
 
 await Promise.all(["lib/charts.css", "pages/charts.css"].map(loadStyle));
 
@@ -175,7 +175,7 @@ function createPlot(element, props, onPoint) {
 /** @param {ChartProps} given */
 export function Chart(given) {
   const { title, times, curves, figures, format = number, limit = 0, limitName = "", marks, empty } = given;
-  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  const element = useRef(/** @type {HTMLDivElement | null} */ (null));
   const plot = useRef(/** @type {uPlot | null} */ (null));
   const props = useRef(given);
   props.current = given;
@@ -199,20 +199,44 @@ export function Chart(given) {
   const shown = curves.map(({ values }, index) => (time ? values[pointed ?? -1] : figures[index]));
   const isLong = (times.at(-1) ?? 0) - (times[0] ?? 0) > DAY / 2;
   const isEmpty = !curves.some(({ values }) => values.some((it) => it !== null));
-  return html`<figure class="chart card" aria-label=${title}>
-    <figcaption>
-      <span class="chart-title">${title}<span class="muted">${time && `${isLong ? weekday(time) : "at"} ${clock(time, !isLong)}`}</span></span>
-      ${curves.map(({ name, colour = "accent" }, index) => {
-        const value = shown[index];
-        return html`<span class="chart-figure">
-          <strong>${typeof value === "number" ? format(value) : "–"}</strong>
-          ${name && html`<span class="muted">${curves.length > 1 && html`<i class=${colour} />`}${name}</span>`}
-        </span>`;
-      })}
-      ${limit > 0 && html`<span class="muted">of ${format(limit)} ${limitName}</span>`}
-    </figcaption>
-    <div class="plot" data-empty=${isEmpty ? (empty ?? "No figure has arrived yet") : undefined} ref=${element} aria-hidden="true">
-      <i class="accent" /><i class="bad" /><i class="warn" /><i class="busy" />
-    </div>
-  </figure>`;
+  return (
+    <figure class="chart card" aria-label={title}>
+      <figcaption>
+        <span class="chart-title">
+          {title}
+          <span class="muted">{time && `${isLong ? weekday(time) : "at"} ${clock(time, !isLong)}`}</span>
+        </span>
+        {curves.map(({ name, colour = "accent" }, index) => {
+          const value = shown[index];
+          return (
+            <span class="chart-figure">
+              <strong>{typeof value === "number" ? format(value) : "–"}</strong>
+              {name && (
+                <span class="muted">
+                  {curves.length > 1 && <i class={colour} />}
+                  {name}
+                </span>
+              )}
+            </span>
+          );
+        })}
+        {limit > 0 && (
+          <span class="muted">
+            of {format(limit)} {limitName}
+          </span>
+        )}
+      </figcaption>
+      <div
+        class="plot"
+        data-empty={isEmpty ? (empty ?? "No figure has arrived yet") : undefined}
+        ref={element}
+        aria-hidden="true"
+      >
+        <i class="accent" />
+        <i class="bad" />
+        <i class="warn" />
+        <i class="busy" />
+      </div>
+    </figure>
+  );
 }

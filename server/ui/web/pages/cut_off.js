@@ -3,7 +3,6 @@ import { namespace } from "../core/address.js";
 import { needsServer } from "../core/api.js";
 import { Empty, Failure, Page } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { AllocationList } from "./allocation/list.js";
 
 /** Events come from servers, so the list is polled. */
@@ -12,12 +11,23 @@ const ALLOCATIONS_EVERY_MS = 5000;
 export default function OwnAllocations() {
   // The node answers this route itself, unless it has to ask a server about the token.
   const { error } = useRead("/allocations", { params: { namespace: namespace(), per_page: 1, task_states: false } });
-  const empty = html`<${Empty} title="No allocations on this node${namespace() === "*" ? "" : ` in the namespace ${namespace()}`}" />`;
-  return html`<${Page} title="Allocations on this node">
-    ${
-      needsServer(error)
-        ? html`<${Failure} error=${error} />`
-        : html`<${AllocationList} showJob route="/allocations" params=${{ namespace: namespace() }} watch=${[]} every=${ALLOCATIONS_EVERY_MS} empty=${empty} />`
-    }
-  <//>`;
+  const empty = (
+    <Empty title={`No allocations on this node${namespace() === "*" ? "" : ` in the namespace ${namespace()}`}`} />
+  );
+  return (
+    <Page title="Allocations on this node">
+      {needsServer(error) ? (
+        <Failure error={error} />
+      ) : (
+        <AllocationList
+          showJob
+          route="/allocations"
+          params={{ namespace: namespace() }}
+          watch={[]}
+          every={ALLOCATIONS_EVERY_MS}
+          empty={empty}
+        />
+      )}
+    </Page>
+  );
 }

@@ -5,11 +5,11 @@ import { count, duration, millis, number, short } from "../core/format.js";
 import { List, Table, wordsIn } from "../core/list.js";
 import { Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { AllocationList } from "./allocation/list.js";
 import { byId, jobAnchor, namespaceTag } from "./cluster/parts.js";
 import { resultOf } from "./job/evaluation_result.js";
 
+/** @import {Link} from "../core/parts.js" */
 /** @import {AllocMetric, Evaluation} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
 
@@ -25,14 +25,21 @@ function took({ Status, CreateTime, ModifyTime }) {
 const COLUMNS = [
   {
     title: "Evaluation",
-    cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />`,
+    cell: (it) => <Id id={it.ID} href={link(["evaluations"], { currentEval: it.ID })} />,
   },
-  { title: "Job", cell: (it) => html`${jobAnchor(it)} ${namespaceTag(it.Namespace)}` },
+  {
+    title: "Job",
+    cell: (it) => (
+      <>
+        {jobAnchor(it)} {namespaceTag(it.Namespace)}
+      </>
+    ),
+  },
   { title: "Trigger", cell: (it) => it.TriggeredBy },
-  { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
+  { title: "Status", cell: (it) => <State of={it.Status} /> },
   { title: "Result", kind: "wide", cell: resultOf },
   { title: "Took", kind: "number minor", cell: took },
-  { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
+  { title: "Created", kind: "minor", cell: (it) => <Time at={it.CreateTime} /> },
 ];
 
 /** @param {AllocMetric} failure */
@@ -72,7 +79,11 @@ function treeOf(all) {
 /** @param {Evaluation & {depth: number}} it */
 function branch(it) {
   const marginLeft = `${16 * Math.min(Math.max(it.depth - 1, 0), MAX_DEPTH)}px`;
-  return html`<span class=${it.depth ? "branch" : ""} style=${{ marginLeft }}>${COLUMNS[0].cell(it)}</span>`;
+  return (
+    <span class={it.depth ? "branch" : ""} style={{ marginLeft }}>
+      {COLUMNS[0].cell(it)}
+    </span>
+  );
 }
 
 /** @param {{evaluation: Evaluation}} props */
@@ -80,69 +91,129 @@ function Details({ evaluation: it }) {
   const related = treeOf([it, ...(it.RelatedEvals ?? [])]);
   /** @param {Evaluation} other */
   const relation = ({ ID, Status, CreateIndex }) =>
-    ID === it.ID
-      ? html`<strong>this one</strong>`
-      : Status === "blocked"
-        ? "waits for room"
-        : ID === it.PreviousEval
-          ? "led to this"
-          : CreateIndex < it.CreateIndex
-            ? "earlier"
-            : "later";
+    ID === it.ID ? (
+      <strong>this one</strong>
+    ) : Status === "blocked" ? (
+      "waits for room"
+    ) : ID === it.PreviousEval ? (
+      "led to this"
+    ) : CreateIndex < it.CreateIndex ? (
+      "earlier"
+    ) : (
+      "later"
+    );
   const columns = [{ title: "Evaluation", cell: branch }, { title: "Relation", cell: relation }, ...COLUMNS.slice(2)];
-  const explain = html`<a class="button" href=${jobLink({ ID: it.JobID, Namespace: it.Namespace })}>The job as it is now</a>`;
-  return html`${Object.entries(it.FailedTGAllocs ?? {}).map(
-    ([group, failure]) => html`
-      <${Notice} tone="warn" title="Could not place ${count(failure.CoalescedFailures + 1, "allocation")} of group ${group}" actions=${explain}>
-        <ul class="plain-list">${reasons(failure).map((reason) => html`<li>${reason}</li>`)}</ul>
-      <//>`,
-  )}
-    <${Facts} facts=${[
-      ["ID", html`<${Id} id=${it.ID} />`],
-      ["Job", html`${jobAnchor(it)} ${namespaceTag(it.Namespace)}`],
-      ["Trigger", it.TriggeredBy],
-      ["Node", it.NodeID && html`<${Id} id=${it.NodeID} href=${nodeLink(it.NodeID)} />`],
-      ["Scheduler", it.Type],
-      ["Priority", number(it.Priority)],
-      ["Created", html`<${Time} at=${it.CreateTime} />`],
-      ["Not before", millis(it.WaitUntil) > 0 && html`<${Time} at=${it.WaitUntil} />`],
-      ["Took", took(it)],
-    ]} />
-    ${
-      related.length > 1 &&
-      html`<${Section} title="Related evaluations">
-      <${Table} label="Related evaluations" columns=${columns} rows=${related} rowKey=${byId} />
-    <//>`
-    }
-    <${Section} title="Placed allocations">
-      <${AllocationList} route=${path("/evaluation/{eval_id}/allocations", it.ID)} params=${{ namespace: it.Namespace }} watch=${[`Allocation:${it.JobID}`]}
-        showNode empty=${html`<p class="muted">No allocation comes from this evaluation.</p>`} />
-    <//>`;
+  const explain = (
+    <a class="button" href={jobLink({ ID: it.JobID, Namespace: it.Namespace })}>
+      The job as it is now
+    </a>
+  );
+  return (
+    <>
+      {Object.entries(it.FailedTGAllocs ?? {}).map(([group, failure]) => (
+        <Notice
+          tone="warn"
+          title={`Could not place ${count(failure.CoalescedFailures + 1, "allocation")} of group ${group}`}
+          actions={explain}
+        >
+          <ul class="plain-list">
+            {reasons(failure).map((reason) => (
+              <li>{reason}</li>
+            ))}
+          </ul>
+        </Notice>
+      ))}
+      <Facts
+        facts={[
+          ["ID", <Id id={it.ID} />],
+          [
+            "Job",
+            <>
+              {jobAnchor(it)} {namespaceTag(it.Namespace)}
+            </>,
+          ],
+          ["Trigger", it.TriggeredBy],
+          ["Node", it.NodeID && <Id id={it.NodeID} href={nodeLink(it.NodeID)} />],
+          ["Scheduler", it.Type],
+          ["Priority", number(it.Priority)],
+          ["Created", <Time at={it.CreateTime} />],
+          ["Not before", millis(it.WaitUntil) > 0 && <Time at={it.WaitUntil} />],
+          ["Took", took(it)],
+        ]}
+      />
+      {related.length > 1 && (
+        <Section title="Related evaluations">
+          <Table label="Related evaluations" columns={columns} rows={related} rowKey={byId} />
+        </Section>
+      )}
+      <Section title="Placed allocations">
+        <AllocationList
+          route={path("/evaluation/{eval_id}/allocations", it.ID)}
+          params={{ namespace: it.Namespace }}
+          watch={[`Allocation:${it.JobID}`]}
+          showNode
+          empty={<p class="muted">No allocation comes from this evaluation.</p>}
+        />
+      </Section>
+    </>
+  );
 }
 
 /** @param {{id: string}} props */
 function EvaluationPage({ id }) {
   const read = useRead(path("/evaluation/{eval_id}", id), { params: { related: true }, watch: ["Evaluation"] });
+  /** @type {Link[]} */
   const crumbs = [["Evaluations", link(["evaluations"])]];
-  return html`<${Page} title="Evaluation ${short(id)}" state=${read.data?.Status} note=${read.data?.StatusDescription} crumbs=${crumbs}>
-    ${loaded(read, "the evaluation", (evaluation) => html`<${Details} evaluation=${evaluation} />`)}
-  <//>`;
+  return (
+    <Page
+      title={`Evaluation ${short(id)}`}
+      state={read.data?.Status}
+      note={read.data?.StatusDescription}
+      crumbs={crumbs}
+    >
+      {loaded(read, "the evaluation", (evaluation) => (
+        <Details evaluation={evaluation} />
+      ))}
+    </Page>
+  );
 }
 
 export default function Evaluations() {
-  if (param("currentEval")) return html`<${EvaluationPage} id=${param("currentEval")} />`;
+  if (param("currentEval")) return <EvaluationPage id={param("currentEval")} />;
   const status = param("status");
-  const choose = (/** @type {{target: HTMLSelectElement}} */ event) =>
-    setParams({ status: event.target.value, nextToken: "" });
-  const tools = html`<select aria-label="Status" value=${status} onChange=${choose}>
-    <option value="">Any status</option>${STATUSES.map((it) => html`<option>${it}</option>`)}
-  </select>`;
+  const choose = (/** @type {{currentTarget: HTMLSelectElement}} */ event) =>
+    setParams({ status: event.currentTarget.value, nextToken: "" });
+  const tools = (
+    <select aria-label="Status" value={status} onChange={choose}>
+      <option value="">Any status</option>
+      {STATUSES.map((it) => (
+        <option>{it}</option>
+      ))}
+    </select>
+  );
   const search = (/** @type {string} */ text) => ({ filter: wordsIn(text, ["JobID", "TriggeredBy", "Status", "ID"]) });
-  const empty = html`<${Empty} title="No ${status} evaluations">
-    <p>Each change of a job, and each failure of its allocations or nodes, makes the scheduler evaluate the job. Old evaluations are removed.</p>
-  <//>`;
-  return html`<${Page} title="Evaluations">
-    <${List} label="Evaluations" route="/evaluations" params=${{ namespace: namespace(), status, reverse: true }} watch=${["Evaluation"]}
-      search=${search} hint="Filter by job, trigger or ID" tools=${tools} columns=${COLUMNS} rowKey=${byId} empty=${empty} />
-  <//>`;
+  const empty = (
+    <Empty title={`No ${status} evaluations`}>
+      <p>
+        Each change of a job, and each failure of its allocations or nodes, makes the scheduler evaluate the job. Old
+        evaluations are removed.
+      </p>
+    </Empty>
+  );
+  return (
+    <Page title="Evaluations">
+      <List
+        label="Evaluations"
+        route="/evaluations"
+        params={{ namespace: namespace(), status, reverse: true }}
+        watch={["Evaluation"]}
+        search={search}
+        hint="Filter by job, trigger or ID"
+        tools={tools}
+        columns={COLUMNS}
+        rowKey={byId}
+        empty={empty}
+      />
+    </Page>
+  );
 }

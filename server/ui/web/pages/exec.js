@@ -3,7 +3,7 @@ import { jobLink, link, logsLink, param, settings, splitNamespace } from "../cor
 import { path, quote } from "../core/api.js";
 import { Empty, loaded, Page } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html, useRef, useState } from "../lib/core.js";
+import { useRef, useState } from "../lib/core.js";
 import { runningTasks } from "./allocation/state.js";
 import { Pane, screenReader } from "./exec/pane.js";
 
@@ -59,40 +59,57 @@ function Panes({ job, first }) {
   };
   const sorted = allocs.toSorted((a, b) => a.Name.localeCompare(b.Name, "en", { numeric: true }));
   const isSpoken = screenReader.value === "true";
-  return html`<div class="section-head">
-      <p class="muted"><kbd>Ctrl+Shift+X</kbd> leaves the terminal. A command ends when you leave this page.</p>
-      <div class="row">
-        <label class="choice">
-          <input type="checkbox" checked=${isSpoken} onChange=${() => (screenReader.value = String(!isSpoken))} />Screen reader
-        </label>
-        <button type="button" class="button" disabled=${panes.length >= MAX_PANES} onClick=${add}>Add a terminal</button>
+  return (
+    <>
+      <div class="section-head">
+        <p class="muted">
+          <kbd>Ctrl+Shift+X</kbd> leaves the terminal. A command ends when you leave this page.
+        </p>
+        <div class="row">
+          <label class="choice">
+            <input type="checkbox" checked={isSpoken} onChange={() => (screenReader.value = String(!isSpoken))} />
+            Screen reader
+          </label>
+          <button type="button" class="button" disabled={panes.length >= MAX_PANES} onClick={add}>
+            Add a terminal
+          </button>
+        </div>
       </div>
-    </div>
-    <div class="shells">
-      ${panes.map(
-        (pane) => html`<${Pane} key=${pane} first=${pane} allocs=${sorted}
-        onClose=${panes.length > 1 ? () => setPanes(panes.filter((other) => other !== pane)) : undefined} />`,
-      )}
-    </div>`;
+      <div class="shells">
+        {panes.map((pane) => (
+          <Pane
+            key={pane}
+            first={pane}
+            allocs={sorted}
+            onClose={panes.length > 1 ? () => setPanes(panes.filter((other) => other !== pane)) : undefined}
+          />
+        ))}
+      </div>
+    </>
+  );
 }
 
 /** @param {{job: JobKey, group?: string, task?: string}} props */
 function Shell({ job, group, task }) {
   const [read, first] = useFirstTarget(job, group, task);
-  if (first) return html`<${Panes} job=${job} first=${first} />`;
+  if (first) return <Panes job={job} first={first} />;
   const [alloc, isChosen] = [param("allocation"), !!group || !!param("allocation")];
   const title = `${task ? `Task ${task} does not run` : "No task runs"} in ${alloc ? `allocation ${alloc}` : (group ?? job.ID)}`;
-  return loaded(
-    read,
-    "the allocations",
-    () => html`<${Empty} title=${title}>
-    <p>A shell needs a running task, and opens here as soon as there is one.</p>
-    <div class="row">
-      <a class="button" href=${logsLink(job, { alloc, task })}>Read the log</a>
-      ${isChosen && html`<a class="button" href=${link(["exec", job.ID], { namespace: job.Namespace })}>Use any running task</a>`}
-    </div>
-  <//>`,
-  );
+  return loaded(read, "the allocations", () => (
+    <Empty title={title}>
+      <p>A shell needs a running task, and opens here as soon as there is one.</p>
+      <div class="row">
+        <a class="button" href={logsLink(job, { alloc, task })}>
+          Read the log
+        </a>
+        {isChosen && (
+          <a class="button" href={link(["exec", job.ID], { namespace: job.Namespace })}>
+            Use any running task
+          </a>
+        )}
+      </div>
+    </Empty>
+  ));
 }
 
 /** @param {{job: string, group?: string, task?: string}} props */
@@ -101,14 +118,21 @@ export default function Exec({ job: name, group, task }) {
     param("namespace") && param("namespace") !== "*"
       ? { ID: name, Namespace: param("namespace") }
       : splitNamespace(name);
-  return html`<${Page} title="Shell" crumbs=${[
-    ["Jobs", link(["jobs"])],
-    [job.ID, jobLink(job)],
-  ]}>
-    ${
-      settings.readOnly
-        ? html`<${Empty} title="This UI is read-only"><p>A shell can change anything in a task, so there is none here.</p><//>`
-        : html`<${Shell} key="${job.Namespace} ${param("allocation")}" job=${job} group=${group} task=${task} />`
-    }
-  <//>`;
+  return (
+    <Page
+      title="Shell"
+      crumbs={[
+        ["Jobs", link(["jobs"])],
+        [job.ID, jobLink(job)],
+      ]}
+    >
+      {settings.readOnly ? (
+        <Empty title="This UI is read-only">
+          <p>A shell can change anything in a task, so there is none here.</p>
+        </Empty>
+      ) : (
+        <Shell key={`${job.Namespace} ${param("allocation")}`} job={job} group={group} task={task} />
+      )}
+    </Page>
+  );
 }

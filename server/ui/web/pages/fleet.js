@@ -4,7 +4,6 @@ import { bytes, count, number, short } from "../core/format.js";
 import { Table } from "../core/list.js";
 import { Empty, Facts, loaded, Notice, Page, Section, State } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { byId, Field, jobAnchor, namespaceTag, none, pageOf } from "./cluster/parts.js";
 import { Stages } from "./stages.js";
 
@@ -26,7 +25,7 @@ const TRAFFIC = [
 
 /** @type {Column<NodeTraffic>[]} */
 const TOP_TRAFFIC = [
-  { title: "Node", kind: "rest wrap", cell: (it) => html`<a href=${nodeLink(it.ID)}>${it.Name || short(it.ID)}</a>` },
+  { title: "Node", kind: "rest wrap", cell: (it) => <a href={nodeLink(it.ID)}>{it.Name || short(it.ID)}</a> },
   ...TRAFFIC,
 ];
 
@@ -34,43 +33,65 @@ const TOP_TRAFFIC = [
 function CountTable({ subject, rows, unnamed = "unknown" }) {
   /** @type {Column<NodeCounts>[]} */
   const columns = [
-    { title: subject, kind: "rest wrap", cell: (it) => it.Name || html`<span class="muted">${unnamed}</span>` },
+    { title: subject, kind: "rest wrap", cell: (it) => it.Name || <span class="muted">{unnamed}</span> },
     { title: "Ready", kind: "number", cell: (it) => number(it.Ready) },
     {
       title: "Away",
       kind: "number",
-      cell: (it) => html`<span class=${it.Away ? "toned warn" : "muted"}>${number(it.Away)}</span>`,
+      cell: (it) => <span class={it.Away ? "toned warn" : "muted"}>{number(it.Away)}</span>,
     },
     ...TRAFFIC,
   ];
-  return html`<${Table} label="Nodes by ${subject.toLowerCase()}" columns=${columns} rows=${rows ?? []}
-    rowKey=${(/** @type {NodeCounts} */ it) => it.Name} />`;
+  return (
+    <Table
+      label={`Nodes by ${subject.toLowerCase()}`}
+      columns={columns}
+      rows={rows ?? []}
+      rowKey={(/** @type {NodeCounts} */ it) => it.Name}
+    />
+  );
 }
 
 /** @param {{fleet: FleetSummary}} props */
 function ByLabel({ fleet: { Label, Labels } }) {
   // A label such as a serial number has a value for each node.
   const [rows, pager] = pageOf(Labels ?? [], "values", 20);
-  return html`<${Section} title=${Label ? `By label ${Label}` : "By label"}>
-    ${
-      Label
-        ? html`<${CountTable} subject="Value" rows=${rows} unnamed="no such label" />${pager}`
-        : html`<p class="card padded muted">Choose a label above. Labels are the keys of the nodes' metadata.</p>`
-    }
-  <//>`;
+  return (
+    <Section title={Label ? `By label ${Label}` : "By label"}>
+      {Label ? (
+        <>
+          <CountTable subject="Value" rows={rows} unnamed="no such label" />
+          {pager}
+        </>
+      ) : (
+        <p class="card padded muted">Choose a label above. Labels are the keys of the nodes' metadata.</p>
+      )}
+    </Section>
+  );
 }
 
 /** @param {{group: GroupProgress}} props */
 function Rollout({ group }) {
   const { JobID, Namespace, TaskGroup, JobVersion, DeploymentStatus: status, StageLabel, Versions } = group;
   const versions = Versions?.map((it) => `${number(it.Instances)} on version ${it.Version}`).join(", ");
-  return html`<div class="row rollout-head">
-      <h3>${jobAnchor(group)}</h3>
-      ${namespaceTag(Namespace)}<span>group ${TaskGroup}, version ${JobVersion}</span>
-      ${status && html`<${State} of=${status} tone=${status === "running" ? "busy" : undefined} />`}
-      ${versions && html`<p class="muted">Instances: ${versions}</p>`}
-    </div>
-    <${Stages} label="Stages of ${TaskGroup} in ${JobID}@${Namespace}" stages=${group.Stages ?? []} title=${StageLabel ? `Stage by ${StageLabel}` : "Stage"} />`;
+  return (
+    <>
+      <div class="row rollout-head">
+        <h3>{jobAnchor(group)}</h3>
+        {namespaceTag(Namespace)}
+        <span>
+          group {TaskGroup}, version {JobVersion}
+        </span>
+        {status && <State of={status} tone={status === "running" ? "busy" : undefined} />}
+        {versions && <p class="muted">Instances: {versions}</p>}
+      </div>
+      <Stages
+        label={`Stages of ${TaskGroup} in ${JobID}@${Namespace}`}
+        stages={group.Stages ?? []}
+        title={StageLabel ? `Stage by ${StageLabel}` : "Stage"}
+      />
+    </>
+  );
 }
 
 /** @param {GroupProgress} group */
@@ -82,11 +103,16 @@ function Rollouts({ all }) {
     .filter((it) => ["*", it.Namespace].includes(namespace()))
     .sort((a, b) => Number(isUnfinished(b)) - Number(isUnfinished(a)));
   return (
-    groups.length > 0 &&
-    html`<${Section} title="Rollouts">
-    ${groups.slice(0, MAX_ROLLOUTS).map((it) => html`<${Rollout} key=${JSON.stringify([it.Namespace, it.JobID, it.TaskGroup])} group=${it} />`)}
-    ${groups.length > MAX_ROLLOUTS && html`<p class="muted">And ${count(groups.length - MAX_ROLLOUTS, "other group")}. Choose a pool or a namespace.</p>`}
-  <//>`
+    groups.length > 0 && (
+      <Section title="Rollouts">
+        {groups.slice(0, MAX_ROLLOUTS).map((it) => (
+          <Rollout key={JSON.stringify([it.Namespace, it.JobID, it.TaskGroup])} group={it} />
+        ))}
+        {groups.length > MAX_ROLLOUTS && (
+          <p class="muted">And {count(groups.length - MAX_ROLLOUTS, "other group")}. Choose a pool or a namespace.</p>
+        )}
+      </Section>
+    )
   );
 }
 
@@ -98,38 +124,59 @@ function Summary({ fleet }) {
     TopTraffic,
   } = fleet;
   if (!Ready && !Away)
-    return html`<${Empty} title=${param("pool") ? `No nodes in the pool ${param("pool")}` : "No nodes yet"} />`;
+    return <Empty title={param("pool") ? `No nodes in the pool ${param("pool")}` : "No nodes yet"} />;
   /** @type {(subject: string, rows: NodeCounts[] | null) => Children} */
-  const by = (subject, rows) =>
-    html`<${Section} title="By ${subject.toLowerCase()}"><${CountTable} subject=${subject} rows=${rows} /><//>`;
-  return html`${
-    !!SilentServers?.length &&
-    html`<${Notice} tone="warn" title="${count(SilentServers.length, "server does", "servers do")} not answer: ${SilentServers.join(", ")}">
-      <p>Nodes that are connected there show no traffic, and their last contact may be older than shown.</p>
-    <//>`
-  }
-    <${Facts} facts=${[
-      ["Nodes", number(Ready + Away)],
-      ["Ready", number(Ready)],
-      ["Away", number(Away)],
-      ["Traffic since the agents started", knownBytes(Bytes)],
-      ["Per day", BytesPerDay ? bytes(BytesPerDay) : "not known yet"],
-    ]} />
-    <div class="columns fleet">
-      ${by("Pool", fleet.Pools)}<${ByLabel} fleet=${fleet} />${by("Agent version", fleet.AgentVersions)}${by("Last contact", fleet.LastContact)}
-    </div>
-    <${Rollouts} all=${fleet.Rollouts ?? []} />
-    ${
-      !!TopTraffic?.length &&
-      html`<${Section} title="Most traffic"><${Table} label="Nodes with the most traffic" columns=${TOP_TRAFFIC} rows=${TopTraffic} rowKey=${byId} /><//>`
-    }`;
+  const by = (subject, rows) => (
+    <Section title={`By ${subject.toLowerCase()}`}>
+      <CountTable subject={subject} rows={rows} />
+    </Section>
+  );
+  return (
+    <>
+      {!!SilentServers?.length && (
+        <Notice
+          tone="warn"
+          title={`${count(SilentServers.length, "server does", "servers do")} not answer: ${SilentServers.join(", ")}`}
+        >
+          <p>Nodes that are connected there show no traffic, and their last contact may be older than shown.</p>
+        </Notice>
+      )}
+      <Facts
+        facts={[
+          ["Nodes", number(Ready + Away)],
+          ["Ready", number(Ready)],
+          ["Away", number(Away)],
+          ["Traffic since the agents started", knownBytes(Bytes)],
+          ["Per day", BytesPerDay ? bytes(BytesPerDay) : "not known yet"],
+        ]}
+      />
+      <div class="columns fleet">
+        {by("Pool", fleet.Pools)}
+        <ByLabel fleet={fleet} />
+        {by("Agent version", fleet.AgentVersions)}
+        {by("Last contact", fleet.LastContact)}
+      </div>
+      <Rollouts all={fleet.Rollouts ?? []} />
+      {!!TopTraffic?.length && (
+        <Section title="Most traffic">
+          <Table label="Nodes with the most traffic" columns={TOP_TRAFFIC} rows={TopTraffic} rowKey={byId} />
+        </Section>
+      )}
+    </>
+  );
 }
 
 /** @param {{name: string, label: string, unset: string, values: string[]}} props `name` is the parameter of the address that it sets. */
 function ParamChoice({ name, label, unset, values }) {
   const options = [...new Set(["", ...values, param(name)])].map((it) => [it, it || unset]);
-  return html`<${Field} label=${label} options=${options} value=${param(name)}
-    onChange=${(/** @type {any} */ event) => setParams({ [name]: event.target.value, nextToken: "" })} />`;
+  return (
+    <Field
+      label={label}
+      options={options}
+      value={param(name)}
+      onChange={(event) => setParams({ [name]: event.currentTarget.value, nextToken: "" })}
+    />
+  );
 }
 
 export default function FleetPage() {
@@ -143,9 +190,17 @@ export default function FleetPage() {
   const pools = [...(known.data ?? []), ...(read.data?.Pools ?? [])]
     .map((it) => it.Name)
     .filter((name) => name !== "all");
-  const choices =
-    read.data &&
-    html`<${ParamChoice} name="pool" label="Pool" unset="All pools" values=${pools} />
-    <${ParamChoice} name="label" label="Label" unset="None" values=${read.data.LabelKeys ?? []} />`;
-  return html`<${Page} title="Fleet" actions=${choices}>${loaded(read, "the fleet", (fleet) => html`<${Summary} fleet=${fleet} />`)}<//>`;
+  const choices = read.data && (
+    <>
+      <ParamChoice name="pool" label="Pool" unset="All pools" values={pools} />
+      <ParamChoice name="label" label="Label" unset="None" values={read.data.LabelKeys ?? []} />
+    </>
+  );
+  return (
+    <Page title="Fleet" actions={choices}>
+      {loaded(read, "the fleet", (fleet) => (
+        <Summary fleet={fleet} />
+      ))}
+    </Page>
+  );
 }

@@ -3,7 +3,6 @@ import { nodeLink, param, setParams } from "../core/address.js";
 import { latency, mebibytes, megahertz, millis, number, rate } from "../core/format.js";
 import { Failure, Notice, Section } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { Chart } from "./charts.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
@@ -16,21 +15,33 @@ const MAX_NAMED_NODES = 5;
 
 const period = () => PERIODS.find((it) => it === param("since")) ?? "1h";
 
-const Periods = () => html`<div class="periods" role="group" aria-label="Period">
-  ${PERIODS.map((it) => html`<button type="button" aria-pressed=${it === period()} onClick=${() => setParams({ since: it !== "1h" && it })}>${it}</button>`)}
-</div>`;
+const Periods = () => (
+  <div class="periods" role="group" aria-label="Period">
+    {PERIODS.map((it) => (
+      <button type="button" aria-pressed={it === period()} onClick={() => setParams({ since: it !== "1h" && it })}>
+        {it}
+      </button>
+    ))}
+  </div>
+);
 
 /** @param {{nodes: MissingNode[]}} props */
-const Missing = ({ nodes }) => html`<${Notice} tone="warn" title="The charts lack a part">
-  ${nodes.slice(0, MAX_NAMED_NODES).map((it) => html`<p>Node <a href=${nodeLink(it.ID)}>${it.Name}</a> ${it.Reason}.</p>`)}
-  ${nodes.length > MAX_NAMED_NODES && html`<p>And ${number(nodes.length - MAX_NAMED_NODES)} more.</p>`}
-<//>`;
+const Missing = ({ nodes }) => (
+  <Notice tone="warn" title="The charts lack a part">
+    {nodes.slice(0, MAX_NAMED_NODES).map((it) => (
+      <p>
+        Node <a href={nodeLink(it.ID)}>{it.Name}</a> {it.Reason}.
+      </p>
+    ))}
+    {nodes.length > MAX_NAMED_NODES && <p>And {number(nodes.length - MAX_NAMED_NODES)} more.</p>}
+  </Notice>
+);
 
 /**
  * @typedef {object} Shown
  * @property {boolean} [requests] Whether their charts are shown without any request; `false` hides them always.
  * @property {boolean} [usage] `false` hides CPU, memory and restarts.
- * @property {{cpu: number, memory: number, name: string}} [limits] In MHz and MiB.
+ * @property {{cpu?: number, memory?: number, name: string}} [limits] In MHz and MiB.
  */
 
 /** @param {Shown & {stats: Stats}} props */
@@ -51,29 +62,59 @@ function Charts({ stats: { Start, StepSeconds, Total, Changes }, requests, usage
     hasFailed: it.Status === "failed",
   }));
   const shared = { times, marks, empty: "Nothing is measured yet. That takes up to 30 seconds" };
-  /** @type {(...curves: import("./charts.js").Curve[]) => object} */
+  /** @type {(...curves: import("./charts.js").Curve[]) => Pick<import("./charts.js").ChartProps, "times" | "curves" | "figures">} */
   const drawn = (...curves) => ({
     ...shared,
     curves: curves.map((it) => ({ ...it, values: cut(it.values) })),
     figures: curves.map((it) => it.values[end - 1]),
   });
   const restarts = Total.Restarts.reduce((/** @type {number} */ sum, it) => sum + (it ?? 0), 0);
-  return html`<div class="charts">
-    ${
-      (requests ?? Total.Requests.some(Boolean)) &&
-      html`<${Chart} title="Requests" format=${rate}
-        ...${drawn({ name: "all", values: Total.Requests }, { name: "errors", colour: "bad", values: Total.Errors })} />
-      <${Chart} title="Latency" format=${latency}
-        ...${drawn({ name: "median", values: Total.MedianMs }, { name: "p95", colour: "warn", values: Total.P95Ms })}
-        empty="No requests in this time" />`
-    }
-    ${
-      usage &&
-      html`<${Chart} title="CPU" format=${megahertz} limit=${limits?.cpu} limitName=${limits?.name} ...${drawn({ values: Total.CPU })} />
-      <${Chart} title="Memory" format=${mebibytes} unit=${1024} limit=${limits?.memory} limitName=${limits?.name} ...${drawn({ values: Total.MemoryMB })} />`
-    }
-    ${usage && restarts > 0 && html`<${Chart} title="Restarts" shape="bars" ...${drawn({ colour: "bad", values: Total.Restarts })} figures=${[restarts]} />`}
-  </div>`;
+  return (
+    <div class="charts">
+      {(requests ?? Total.Requests.some(Boolean)) && (
+        <>
+          <Chart
+            title="Requests"
+            format={rate}
+            {...drawn({ name: "all", values: Total.Requests }, { name: "errors", colour: "bad", values: Total.Errors })}
+          />
+          <Chart
+            title="Latency"
+            format={latency}
+            {...drawn({ name: "median", values: Total.MedianMs }, { name: "p95", colour: "warn", values: Total.P95Ms })}
+            empty="No requests in this time"
+          />
+        </>
+      )}
+      {usage && (
+        <>
+          <Chart
+            title="CPU"
+            format={megahertz}
+            limit={limits?.cpu}
+            limitName={limits?.name}
+            {...drawn({ values: Total.CPU })}
+          />
+          <Chart
+            title="Memory"
+            format={mebibytes}
+            unit={1024}
+            limit={limits?.memory}
+            limitName={limits?.name}
+            {...drawn({ values: Total.MemoryMB })}
+          />
+        </>
+      )}
+      {usage && restarts > 0 && (
+        <Chart
+          title="Restarts"
+          shape="bars"
+          {...drawn({ colour: "bad", values: Total.Restarts })}
+          figures={[restarts]}
+        />
+      )}
+    </div>
+  );
 }
 
 /**
@@ -84,9 +125,19 @@ export default function History({ title, route, params, tools, isOptional, ...sh
   const { data, error } = useRead(route, { params: { ...params, since: period() }, every: EVERY_MS, keep: true });
   const curve = shown.usage === false ? data?.Total.Requests.some(Boolean) : data?.Total.CPU.some((it) => it !== null);
   if (isOptional && !curve && !data?.Missing.length && !param("since")) return null;
-  return html`<${Section} title=${title} aside=${html`${tools}<${Periods} />`}>
-    ${!data && error && html`<${Failure} error=${error} what="the charts" />`}
-    ${!!data?.Missing.length && html`<${Missing} nodes=${data.Missing} />`}
-    ${data && html`<${Charts} stats=${data} ...${shown} />`}
-  <//>`;
+  return (
+    <Section
+      title={title}
+      aside={
+        <>
+          {tools}
+          <Periods />
+        </>
+      }
+    >
+      {!data && error && <Failure error={error} what="the charts" />}
+      {!!data?.Missing.length && <Missing nodes={data.Missing} />}
+      {data && <Charts stats={data} {...shown} />}
+    </Section>
+  );
 }

@@ -5,7 +5,6 @@ import { ask } from "../core/dialog.js";
 import { Table } from "../core/list.js";
 import { Action, Command, Empty, loaded, Page, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { entered, Field } from "./cluster/parts.js";
 
 /** @import {Notifier, NotifierFormat} from "../core/api_types.js" */
@@ -25,10 +24,20 @@ const MUTES = [
 const add = (reload) =>
   ask({
     title: "Add a notifier",
-    body: html`<p>It sends a message when something has needed you for a minute, and another when that ends.</p>
-      <${Field} label="Name" name="name" required pattern="\\w[\\w\\-]*" hint="A notifier of the same name is replaced." />
-      <${Field} label="URL" name="url" type="password" required hint="A webhook of Slack or Discord, a topic of ntfy, or an Alertmanager. It is never shown again." />
-      <${Field} label="Format" name="format" options=${FORMATS} />`,
+    body: (
+      <>
+        <p>It sends a message when something has needed you for a minute, and another when that ends.</p>
+        <Field label="Name" name="name" required pattern="\w[\w\-]*" hint="A notifier of the same name is replaced." />
+        <Field
+          label="URL"
+          name="url"
+          type="password"
+          required
+          hint="A webhook of Slack or Discord, a topic of ntfy, or an Alertmanager. It is never shown again."
+        />
+        <Field label="Format" name="format" options={FORMATS} />
+      </>
+    ),
     action: "Add",
     run: async (form) => {
       const Format = /** @type {NotifierFormat} */ (entered(form, "format")) || null;
@@ -44,7 +53,7 @@ const add = (reload) =>
 const test = ({ Name, Namespace, Origin }) =>
   ask({
     title: `Test ${Name}?`,
-    body: html`<p>This sends a test message to ${Origin}.</p>`,
+    body: <p>This sends a test message to {Origin}.</p>,
     action: "Send",
     run: async () => {
       const outcome = await put(path("/orch/notifier/{name}/test", Name), undefined, { namespace: Namespace });
@@ -57,7 +66,12 @@ const test = ({ Name, Namespace, Origin }) =>
 const mute = ({ Name, Namespace, MutedUntil }, reload) =>
   ask({
     title: `${MutedUntil ? "Unmute" : "Mute"} ${Name}?`,
-    body: html`${!MutedUntil && html`<${Field} label="For" name="for" options=${MUTES} />`}<p>What still lasts at the end of the mute is reported then.</p>`,
+    body: (
+      <>
+        {!MutedUntil && <Field label="For" name="for" options={MUTES} />}
+        <p>What still lasts at the end of the mute is reported then.</p>
+      </>
+    ),
     action: MutedUntil ? "Unmute" : "Mute",
     run: (form) =>
       put(path("/orch/notifier/{name}/mute", Name), undefined, {
@@ -70,7 +84,7 @@ const mute = ({ Name, Namespace, MutedUntil }, reload) =>
 const destroy = ({ Name, Namespace }, reload) =>
   ask({
     title: `Delete ${Name}?`,
-    body: html`<p>Its receiver gets no more messages, not even about the end of present problems.</p>`,
+    body: <p>Its receiver gets no more messages, not even about the end of present problems.</p>,
     action: "Delete",
     danger: true,
     run: () => remove(path("/orch/notifier/{name}", Name), { namespace: Namespace }).then(reload),
@@ -78,40 +92,87 @@ const destroy = ({ Name, Namespace }, reload) =>
 
 /** @param {Notifier} notifier */
 function state({ MutedUntil, Error: error }) {
-  if (MutedUntil) return html`<${State} of="muted" /> <span class="muted">ends <${Time} at=${MutedUntil} /></span>`;
-  return error ? html`<${State} of="failing" /> It ${error}` : html`<${State} of="ready" />`;
+  if (MutedUntil)
+    return (
+      <>
+        <State of="muted" />{" "}
+        <span class="muted">
+          ends <Time at={MutedUntil} />
+        </span>
+      </>
+    );
+  return error ? (
+    <>
+      <State of="failing" /> It {error}
+    </>
+  ) : (
+    <State of="ready" />
+  );
 }
 
 /** @type {(reload: () => void) => import("../core/list.js").Column<Notifier>[]} */
 const columnsWith = (reload) => [
   { title: "Notifier", cell: (it) => it.Name },
   { title: "Reports on", cell: (it) => (it.Scope === "cluster" ? "The whole cluster" : `Namespace ${it.Namespace}`) },
-  { title: "Receiver", cell: (it) => html`${it.Origin} <span class="tag">${it.Format}</span>` },
+  {
+    title: "Receiver",
+    cell: (it) => (
+      <>
+        {it.Origin} <span class="tag">{it.Format}</span>
+      </>
+    ),
+  },
   { title: "State", kind: "wide wrap", cell: state },
   { title: "Firing", kind: "number minor", cell: (it) => it.Firing },
-  { title: "Last message", kind: "minor", cell: (it) => html`<${Time} at=${it.DeliveredAt} />` },
+  { title: "Last message", kind: "minor", cell: (it) => <Time at={it.DeliveredAt} /> },
   {
     title: "Actions",
     kind: "actions",
-    cell: (it) => html`<${Action} small label="Test ${it.Name}" onClick=${() => test(it)}>Test<//>
-      <${Action} small label="${it.MutedUntil ? "Unmute" : "Mute"} ${it.Name}" onClick=${() => mute(it, reload)}>${it.MutedUntil ? "Unmute" : "Mute"}<//>
-      <${Action} small label="Delete ${it.Name}" onClick=${() => destroy(it, reload)}>Delete<//>`,
+    cell: (it) => (
+      <>
+        <Action small label={`Test ${it.Name}`} onClick={() => test(it)}>
+          Test
+        </Action>
+        <Action small label={`${it.MutedUntil ? "Unmute" : "Mute"} ${it.Name}`} onClick={() => mute(it, reload)}>
+          {it.MutedUntil ? "Unmute" : "Mute"}
+        </Action>
+        <Action small label={`Delete ${it.Name}`} onClick={() => destroy(it, reload)}>
+          Delete
+        </Action>
+      </>
+    ),
   },
 ];
 
-const NoNotifiers = () => html`<${Empty} title="No notifiers: failures send no message">
-  <p>A notifier sends what the overview lists under "What needs you" to Slack, Discord, ntfy, Alertmanager or any webhook.</p>
-  <${Command} text="orch notify add -url https://ntfy.sh/my-secret-topic phone" />
-<//>`;
+const NoNotifiers = () => (
+  <Empty title="No notifiers: failures send no message">
+    <p>
+      A notifier sends what the overview lists under "What needs you" to Slack, Discord, ntfy, Alertmanager or any
+      webhook.
+    </p>
+    <Command text="orch notify add -url https://ntfy.sh/my-secret-topic phone" />
+  </Empty>
+);
 
 export default function Notifiers() {
   const read = useRead("/orch/notifiers", { params: { namespace: namespace() }, every: EVERY_MS });
   const rowKey = (/** @type {Notifier} */ it) => `${it.Name}@${it.Namespace}`;
-  return html`<${Page} title="Notifiers" actions=${html`<${Action} kind="primary" onClick=${() => add(read.reload)}>Add a notifier<//>`}>
-    ${loaded(read, "notifiers", (rows) =>
-      rows.length
-        ? html`<${Table} label="Notifiers" columns=${columnsWith(read.reload)} rows=${rows} rowKey=${rowKey} />`
-        : html`<${NoNotifiers} />`,
-    )}
-  <//>`;
+  return (
+    <Page
+      title="Notifiers"
+      actions={
+        <Action kind="primary" onClick={() => add(read.reload)}>
+          Add a notifier
+        </Action>
+      }
+    >
+      {loaded(read, "notifiers", (rows) =>
+        rows.length ? (
+          <Table label="Notifiers" columns={columnsWith(read.reload)} rows={rows} rowKey={rowKey} />
+        ) : (
+          <NoNotifiers />
+        ),
+      )}
+    </Page>
+  );
 }

@@ -6,7 +6,6 @@ import { count, number, percentage } from "../core/format.js";
 import { Table } from "../core/list.js";
 import { Action, Empty, loaded, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { jobAnchor, namespaceTag } from "./cluster/parts.js";
 
 /** @import {JobQueue, QueuedJob, QueuedNamespace, QueuedParent} from "../core/api_types.js" */
@@ -22,13 +21,19 @@ const SHOWN = 50;
 const rowKey = (it) => `${it.ID}@${it.Namespace}`;
 
 /** @param {QueuedJob | QueuedParent} it */
-const jobCell = (it) => html`${jobAnchor({ JobID: it.ID, Namespace: it.Namespace })} ${namespaceTag(it.Namespace)}`;
+const jobCell = (it) => (
+  <>
+    {jobAnchor({ JobID: it.ID, Namespace: it.Namespace })} {namespaceTag(it.Namespace)}
+  </>
+);
 
 /** @type {(parent: QueuedParent, reload: () => void) => void} A held one is resumed. */
 const hold = ({ ID, Namespace, Held }, reload) =>
   ask({
     title: `${Held ? "Resume" : "Hold"} the children of ${ID}?`,
-    body: html`<p>${Held ? "Waiting children start again, in their order." : "No further child starts. Those that run go on."}</p>`,
+    body: (
+      <p>{Held ? "Waiting children start again, in their order." : "No further child starts. Those that run go on."}</p>
+    ),
     action: Held ? "Resume" : "Hold",
     run: async () => {
       const params = { namespace: Namespace };
@@ -42,7 +47,7 @@ const hold = ({ ID, Namespace, Held }, reload) =>
 const cancel = ({ ID, Namespace, Waiting }, reload) =>
   ask({
     title: `Cancel ${count(Waiting, "waiting child", "waiting children")} of ${ID}?`,
-    body: html`<p>They will never run. Children that run go on.</p>`,
+    body: <p>They will never run. Children that run go on.</p>,
     action: "Cancel children",
     danger: true,
     run: async () => {
@@ -57,12 +62,15 @@ const JOB_COLUMNS = [
   { title: "Position", kind: "number", cell: (it) => number(it.Position) },
   { title: "Job", cell: jobCell },
   { title: "Priority", kind: "number minor", cell: (it) => it.Priority },
-  { title: "Submitted", kind: "minor", cell: (it) => html`<${Time} at=${it.SubmitTime} />` },
+  { title: "Submitted", kind: "minor", cell: (it) => <Time at={it.SubmitTime} /> },
   {
     title: "Waits for",
     kind: "wide wrap",
-    cell: (it) =>
-      html`${it.WaitsFor} ${it.HasReservation && html`<span class="tag">reserves what becomes free</span>`}`,
+    cell: (it) => (
+      <>
+        {it.WaitsFor} {it.HasReservation && <span class="tag">reserves what becomes free</span>}
+      </>
+    ),
   },
 ];
 
@@ -71,7 +79,11 @@ const parentColumns = (reload) => [
   {
     title: "Parent",
     kind: "wide",
-    cell: (it) => html`${jobCell(it)} ${it.Held && html`<${State} of="held" tone="warn" />`}`,
+    cell: (it) => (
+      <>
+        {jobCell(it)} {it.Held && <State of="held" tone="warn" />}
+      </>
+    ),
   },
   { title: "Waiting", kind: "number", cell: (it) => number(it.Waiting) },
   {
@@ -86,10 +98,18 @@ const parentColumns = (reload) => [
   {
     title: "Actions",
     kind: "actions",
-    cell: (
-      it,
-    ) => html`<${Action} small label="${it.Held ? "Resume" : "Hold"} ${it.ID}" onClick=${() => hold(it, reload)}>${it.Held ? "Resume" : "Hold"}<//>
-      ${it.Waiting > 0 && html`<${Action} small label="Cancel the children of ${it.ID}" onClick=${() => cancel(it, reload)}>Cancel<//>`}`,
+    cell: (it) => (
+      <>
+        <Action small label={`${it.Held ? "Resume" : "Hold"} ${it.ID}`} onClick={() => hold(it, reload)}>
+          {it.Held ? "Resume" : "Hold"}
+        </Action>
+        {it.Waiting > 0 && (
+          <Action small label={`Cancel the children of ${it.ID}`} onClick={() => cancel(it, reload)}>
+            Cancel
+          </Action>
+        )}
+      </>
+    ),
   },
 ];
 
@@ -102,33 +122,41 @@ const NAMESPACE_COLUMNS = [
   { title: "Weight", kind: "number", cell: (it) => it.Weight },
 ];
 
-const NoJobWaits = () => html`<${Empty} title="No job waits">
-  <p>A job waits here until a node has room for it: by priority, then by the share of its namespace, then by age.</p>
-<//>`;
+const NoJobWaits = () => (
+  <Empty title="No job waits">
+    <p>A job waits here until a node has room for it: by priority, then by the share of its namespace, then by age.</p>
+  </Empty>
+);
 
 /** @param {{queue: JobQueue, reload: () => void}} props */
 function Tables({ queue, reload }) {
   const [jobs, parents, namespaces] = [queue.Jobs ?? [], queue.Parents ?? [], queue.Namespaces ?? []];
   const byName = (/** @type {QueuedNamespace} */ it) => it.Name;
-  return html`${jobs.length ? html`<${Table} label="Waiting jobs" columns=${JOB_COLUMNS} rows=${jobs} rowKey=${rowKey} />` : html`<${NoJobWaits} />`}
-    ${queue.MoreJobs > 0 && html`<p class="muted">${count(queue.MoreJobs, "further job waits", "further jobs wait")}.</p>`}
-    ${
-      parents.length > 0 &&
-      html`<${Section} title="Children">
-      <${Table} label="Children" columns=${parentColumns(reload)} rows=${parents} rowKey=${rowKey} />
-    <//>`
-    }
-    ${
-      namespaces.length > 0 &&
-      html`<${Section} title="Namespaces">
-      <${Table} label="Namespaces" columns=${NAMESPACE_COLUMNS} rows=${namespaces} rowKey=${byName} />
-    <//>`
-    }`;
+  return (
+    <>
+      {jobs.length ? <Table label="Waiting jobs" columns={JOB_COLUMNS} rows={jobs} rowKey={rowKey} /> : <NoJobWaits />}
+      {queue.MoreJobs > 0 && <p class="muted">{count(queue.MoreJobs, "further job waits", "further jobs wait")}.</p>}
+      {parents.length > 0 && (
+        <Section title="Children">
+          <Table label="Children" columns={parentColumns(reload)} rows={parents} rowKey={rowKey} />
+        </Section>
+      )}
+      {namespaces.length > 0 && (
+        <Section title="Namespaces">
+          <Table label="Namespaces" columns={NAMESPACE_COLUMNS} rows={namespaces} rowKey={byName} />
+        </Section>
+      )}
+    </>
+  );
 }
 
 export default function Queue() {
   const read = useRead("/orch/queue", { params: { namespace: namespace(), limit: SHOWN }, every: EVERY_MS });
-  return html`<${Page} title="Queue">
-    ${loaded(read, "the queue", (queue) => html`<${Tables} queue=${queue} reload=${read.reload} />`)}
-  <//>`;
+  return (
+    <Page title="Queue">
+      {loaded(read, "the queue", (queue) => (
+        <Tables queue={queue} reload={read.reload} />
+      ))}
+    </Page>
+  );
 }

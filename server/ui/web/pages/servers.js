@@ -6,11 +6,11 @@ import { count, duration, number } from "../core/format.js";
 import { Table } from "../core/list.js";
 import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { AgentLog } from "./cluster/agent_log.js";
 import { byId, DiskBar, none, Pairs, serversOf } from "./cluster/parts.js";
 import { useServerHealth } from "./cluster/server_health.js";
 
+/** @import {Link} from "../core/parts.js" */
 /** @import {AgentMember, AutopilotHealth, HeldNode, ServerHealth} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
 
@@ -46,13 +46,13 @@ const stateOf = ({ Status, health }) =>
   Status !== "alive" || !health ? Status : health.Healthy ? "healthy" : "unhealthy";
 /** @param {Server} it */
 const roleOf = ({ isLeader, health }) =>
-  isLeader ? html`<strong>leader</strong>` : !health ? none : health.Voter ? "voter" : "non-voter";
+  isLeader ? <strong>leader</strong> : !health ? none : health.Voter ? "voter" : "non-voter";
 
 /** @param {Server} server */
 const transfer = ({ Name, health }) =>
   ask({
     title: `Make ${Name} the leader?`,
-    body: html`<p>Changes wait for a moment while the servers elect it. Tasks keep running.</p>`,
+    body: <p>Changes wait for a moment while the servers elect it. Tasks keep running.</p>,
     action: "Transfer leadership",
     run: () =>
       put("/operator/raft/transfer-leadership", undefined, { id: health?.ID }).then(() => "Leadership transferred"),
@@ -62,13 +62,21 @@ const transfer = ({ Name, health }) =>
 const transferButton = (it) =>
   !it.isLeader &&
   it.health?.Voter &&
-  it.health.Healthy &&
-  html`<${Action} small label="Make leader: ${it.Name}" onClick=${() => transfer(it)}>Make leader<//>`;
+  it.health.Healthy && (
+    <Action small label={`Make leader: ${it.Name}`} onClick={() => transfer(it)}>
+      Make leader
+    </Action>
+  );
 
 const backUp = () =>
   ask({
     title: "Download a backup?",
-    body: html`<p>It holds the whole state of the cluster, so keep it as you keep a secret. <code>orch operator snapshot restore</code> reads it.</p>`,
+    body: (
+      <p>
+        It holds the whole state of the cluster, so keep it as you keep a secret.{" "}
+        <code>orch operator snapshot restore</code> reads it.
+      </p>
+    ),
     action: "Download",
     run: async () => {
       const href = URL.createObjectURL(await (await request("/operator/snapshot")).blob());
@@ -86,13 +94,13 @@ function Disk({ server }) {
     every: 30_000,
   });
   const disk = !error && data?.stats.disk;
-  return disk ? html`<${DiskBar} size=${Number(disk.size_bytes)} free=${Number(disk.available_bytes)} />` : none;
+  return disk ? <DiskBar size={Number(disk.size_bytes)} free={Number(disk.available_bytes)} /> : none;
 }
 
 /** @type {Column<Server>[]} */
 const COLUMNS = [
-  { title: "Server", cell: (it) => html`<a href=${link(["servers", it.Name])}>${it.Name}</a>` },
-  { title: "State", cell: (it) => html`<${State} of=${stateOf(it)} />` },
+  { title: "Server", cell: (it) => <a href={link(["servers", it.Name])}>{it.Name}</a> },
+  { title: "State", cell: (it) => <State of={stateOf(it)} /> },
   { title: "Role", cell: roleOf },
   { title: "Raft index", kind: "number minor", cell: (it) => (it.health ? number(it.health.LastIndex) : none) },
   { title: "Entries behind", kind: "number", cell: (it) => (it.health && !it.isLeader ? number(it.lag) : none) },
@@ -101,15 +109,21 @@ const COLUMNS = [
     kind: "number",
     cell: (it) => (it.health && !it.isLeader ? it.health.LastContact.replace(/\.\d+/, "") : none),
   },
-  { title: "Disk", cell: (it) => html`<${Disk} server=${it} />` },
-  { title: "Address", kind: "minor", cell: (it) => html`<code>${it.address}</code>` },
+  { title: "Disk", cell: (it) => <Disk server={it} /> },
+  { title: "Address", kind: "minor", cell: (it) => <code>{it.address}</code> },
   { title: "Datacenter", kind: "minor spare", cell: (it) => it.Tags?.dc },
   { title: "Version", kind: "minor", cell: (it) => it.health?.Version ?? it.Tags?.build },
   {
     title: "Actions",
     kind: "actions",
-    cell: (it) =>
-      html`${transferButton(it)}<a class="button small" data-key="l" href=${link(["servers", it.Name, "monitor"])}>Log</a>`,
+    cell: (it) => (
+      <>
+        {transferButton(it)}
+        <a class="button small" data-key="l" href={link(["servers", it.Name, "monitor"])}>
+          Log
+        </a>
+      </>
+    ),
   },
 ];
 
@@ -118,8 +132,8 @@ const COLUMNS_OF_ONE = COLUMNS.filter((it) => !["Entries behind", "Last contact"
 
 /** @type {Column<HeldNode>[]} */
 const HELD = [
-  { title: "Node", kind: "wide", cell: (it) => html`<a href=${nodeLink(it.ID)}>${it.Name}</a>` },
-  { title: "Held since", cell: (it) => html`<${Time} at=${it.Since} />` },
+  { title: "Node", kind: "wide", cell: (it) => <a href={nodeLink(it.ID)}>{it.Name}</a> },
+  { title: "Held since", cell: (it) => <Time at={it.Since} /> },
 ];
 
 function BrakeSection() {
@@ -131,23 +145,43 @@ function BrakeSection() {
   const release = () =>
     ask({
       title: "Release the brake?",
-      body: html`<p>Marks ${count(held.length, "node")} as down now. Their allocations are lost, and replaced on other nodes.</p>`,
+      body: (
+        <p>Marks {count(held.length, "node")} as down now. Their allocations are lost, and replaced on other nodes.</p>
+      ),
       action: "Release",
       danger: true,
       run: () => put("/operator/brake/release").then(reload),
     });
-  return html`<${Section} title="Brake" aside=${held.length > 0 && html`<${Action} kind="danger" onClick=${release}>Release the brake<//>`}>
-    <p class="muted">When many nodes fall silent at once, the network is the likely cause. The brake limits how many are marked down.</p>
-    <${Facts} facts=${[
-      [
-        "State",
-        html`<${State} of=${held.length ? `holds ${count(held.length, "node")}` : "holds no node"} tone=${held.length ? "warn" : "good"} />`,
-      ],
-      ["May be marked down now", `${Math.floor(data.Tokens)} of ${number(data.Capacity)}`],
-      ["Holds a node at most", duration(Number(data.Hold) / 1e6)],
-    ]} />
-    ${held.length > 0 && html`<${Table} label="Held nodes" columns=${HELD} rows=${held} rowKey=${byId} />`}
-  <//>`;
+  return (
+    <Section
+      title="Brake"
+      aside={
+        held.length > 0 && (
+          <Action kind="danger" onClick={release}>
+            Release the brake
+          </Action>
+        )
+      }
+    >
+      <p class="muted">
+        When many nodes fall silent at once, the network is the likely cause. The brake limits how many are marked down.
+      </p>
+      <Facts
+        facts={[
+          [
+            "State",
+            <State
+              of={held.length ? `holds ${count(held.length, "node")}` : "holds no node"}
+              tone={held.length ? "warn" : "good"}
+            />,
+          ],
+          ["May be marked down now", `${Math.floor(data.Tokens)} of ${number(data.Capacity)}`],
+          ["Holds a node at most", duration(Number(data.Hold) / 1e6)],
+        ]}
+      />
+      {held.length > 0 && <Table label="Held nodes" columns={HELD} rows={held} rowKey={byId} />}
+    </Section>
+  );
 }
 
 /** @param {{cluster: AutopilotHealth}} props */
@@ -162,41 +196,71 @@ function Quorum({ cluster: { Healthy, FailureTolerance, Servers } }) {
     : Servers.length === 1
       ? "If it fails, tasks keep running, but nothing can be changed until it returns. Three servers survive the loss of one."
       : "If one more voter fails, nothing can be changed until it returns. Three healthy servers survive the loss of one.";
-  return html`<${Notice} tone=${Healthy ? "good" : "warn"} title="${subject} healthy"><p>${text}</p><//>`;
+  return (
+    <Notice tone={Healthy ? "good" : "warn"} title={`${subject} healthy`}>
+      <p>{text}</p>
+    </Notice>
+  );
 }
 
 /** @param {{name?: string, tab?: string}} props */
 export default function Servers({ name, tab }) {
   const { members, servers, cluster, error } = useServers();
   if (!name) {
-    return html`<${Page} title="Servers" actions=${html`<button type="button" class="button" onClick=${backUp}>Download a backup</button>`}>
-      ${loaded(
-        members,
-        "the servers",
-        () => html`${cluster && html`<${Quorum} cluster=${cluster} />`}
-        ${error && html`<${Notice} tone="idle" title="Health and lag are not known"><p>The agent says: ${error.message}</p><//>`}
-        <${Table} label="Servers" columns=${servers.length > 1 ? COLUMNS : COLUMNS_OF_ONE} rows=${servers}
-          rowKey=${(/** @type {Server} */ it) => it.Name} />
-        <${BrakeSection} />`,
-      )}
-    <//>`;
+    return (
+      <Page
+        title="Servers"
+        actions={
+          <button type="button" class="button" onClick={backUp}>
+            Download a backup
+          </button>
+        }
+      >
+        {loaded(members, "the servers", () => (
+          <>
+            {cluster && <Quorum cluster={cluster} />}
+            {error && (
+              <Notice tone="idle" title="Health and lag are not known">
+                <p>The agent says: {error.message}</p>
+              </Notice>
+            )}
+            <Table
+              label="Servers"
+              columns={servers.length > 1 ? COLUMNS : COLUMNS_OF_ONE}
+              rows={servers}
+              rowKey={(/** @type {Server} */ it) => it.Name}
+            />
+            <BrakeSection />
+          </>
+        ))}
+      </Page>
+    );
   }
   const server = servers.find((it) => it.Name === name);
+  /** @type {Link[]} */
   const tabs = [
     ["Overview", link(["servers", name])],
     ["Agent log", link(["servers", name, "monitor"])],
   ];
   const details = () =>
-    server
-      ? html`<${Facts} facts=${[
-          ["Role", roleOf(server)],
-          ["Address", server.address],
-          ["Raft index", server.health?.LastIndex],
-          ["Disk", html`<${Disk} server=${server} />`],
-        ]} />
-        <${Pairs} label="Tags" pairs=${server.Tags} />`
-      : html`<${Empty} title="No server has this name" />`;
-  return html`<${Page} title=${name} state=${server && stateOf(server)} crumbs=${[["Servers", link(["servers"])]]} tabs=${tabs}>
-    ${tab === "monitor" ? html`<${AgentLog} target=${{ server_id: name }} />` : loaded(members, "the server", details)}
-  <//>`;
+    server ? (
+      <>
+        <Facts
+          facts={[
+            ["Role", roleOf(server)],
+            ["Address", server.address],
+            ["Raft index", server.health?.LastIndex],
+            ["Disk", <Disk server={server} />],
+          ]}
+        />
+        <Pairs label="Tags" pairs={server.Tags} />
+      </>
+    ) : (
+      <Empty title="No server has this name" />
+    );
+  return (
+    <Page title={name} state={server && stateOf(server)} crumbs={[["Servers", link(["servers"])]]} tabs={tabs}>
+      {tab === "monitor" ? <AgentLog target={{ server_id: name }} /> : loaded(members, "the server", details)}
+    </Page>
+  );
 }

@@ -2,7 +2,6 @@
 import { asset } from "../core/address.js";
 import { theme } from "../core/frame.js";
 import { Page, Section } from "../core/parts.js";
-import { html } from "../lib/core.js";
 
 const THEMES = [
   ["", "As the system"],
@@ -10,15 +9,20 @@ const THEMES = [
   ["dark", "Dark"],
 ];
 
-export default () => html`<${Page} title="Settings" note="They are kept in this browser.">
-  <${Section} title="Theme">
-    <div class="stack card padded" role="radiogroup" aria-label="Theme">
-      ${THEMES.map(
-        ([value = "", name]) => html`<label class="choice">
-        <input type="radio" name="theme" checked=${theme.value === value} onChange=${() => (theme.value = value)} />${name}
-      </label>`,
-      )}
-    </div>
-  <//>
-  <p><a href=${asset("licences.txt")}>Licences of the libraries in these pages</a></p>
-<//>`;
+export default () => (
+  <Page title="Settings" note="They are kept in this browser.">
+    <Section title="Theme">
+      <div class="stack card padded" role="radiogroup" aria-label="Theme">
+        {THEMES.map(([value = "", name]) => (
+          <label class="choice">
+            <input type="radio" name="theme" checked={theme.value === value} onChange={() => (theme.value = value)} />
+            {name}
+          </label>
+        ))}
+      </div>
+    </Section>
+    <p>
+      <a href={asset("licences.txt")}>Licences of the libraries in these pages</a>
+    </p>
+  </Page>
+);

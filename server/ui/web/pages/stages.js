@@ -1,7 +1,6 @@
 // The stages of a rollout, for the pages of the fleet and of a job.
 import { number } from "../core/format.js";
 import { Table } from "../core/list.js";
-import { html } from "../lib/core.js";
 
 /** @import {StageProgress} from "../core/api_types.js" */
 
@@ -17,9 +16,14 @@ const PROGRESS = [
 ];
 
 /** @param {StageProgress} stage The numbers beside the bar have its colours, and so are its legend. */
-const bar = (stage) => html`<span class="stage-bar" aria-hidden="true">
-  ${PROGRESS.map(([name, tone]) => stage[name] > 0 && html`<i class=${tone} style=${{ flexGrow: stage[name] }} title="${name}: ${stage[name]}" />`)}
-</span>`;
+const bar = (stage) => (
+  <span class="stage-bar" aria-hidden="true">
+    {PROGRESS.map(
+      ([name, tone]) =>
+        stage[name] > 0 && <i class={tone} style={{ flexGrow: stage[name] }} title={`${name}: ${stage[name]}`} />,
+    )}
+  </span>
+);
 
 /** @param {{label: string, stages: StageProgress[], title?: string}} props `title` heads the names of the stages. */
 export function Stages({ label, stages, title = "Stage" }) {
@@ -28,15 +32,16 @@ export function Stages({ label, stages, title = "Stage" }) {
     {
       title,
       kind: "stage-name",
-      cell: (it) => it.Name || html`<span class="muted">all ${stages.length > 1 && "other "}nodes</span>`,
+      cell: (it) => it.Name || <span class="muted">all {stages.length > 1 && "other "}nodes</span>,
     },
     { title: "Progress", kind: "wide", cell: bar },
     ...PROGRESS.map(([name, tone]) => ({
       title: name,
       kind: "number",
-      cell: (/** @type {StageProgress} */ it) =>
-        html`<span class=${it[name] ? `toned ${tone}` : "muted"}>${number(it[name])}</span>`,
+      cell: (/** @type {StageProgress} */ it) => (
+        <span class={it[name] ? `toned ${tone}` : "muted"}>{number(it[name])}</span>
+      ),
     })),
   ];
-  return html`<${Table} label=${label} columns=${columns} rows=${stages} rowKey=${(/** @type {StageProgress} */ it) => it.Name} />`;
+  return <Table label={label} columns={columns} rows={stages} rowKey={(/** @type {StageProgress} */ it) => it.Name} />;
 }

@@ -1,7 +1,6 @@
 // CPU and memory that nodes, jobs and allocations use now.
 import { mebibytes, megahertz } from "../core/format.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 
 /** @import {UsageRow} from "../core/api_types.js" */
 
@@ -39,6 +38,6 @@ export const usageColumns = (usageOf, { canSort, kind = "minor", suffix = "" }) 
     sort: canSort ? sort : undefined,
     cell: (row) => {
       const used = usageOf(row)?.[field];
-      return used === undefined ? html`<span class="muted">–</span>` : (field === "CPU" ? megahertz : mebibytes)(used);
+      return used === undefined ? <span class="muted">–</span> : (field === "CPU" ? megahertz : mebibytes)(used);
     },
   }));

@@ -6,10 +6,11 @@ import { bytes } from "../core/format.js";
 import { List, Table, wordsIn } from "../core/list.js";
 import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { html } from "../lib/core.js";
 import { byId, entered, Field, jobAnchor, namespaceTag, tags } from "./cluster/parts.js";
 import { CsiVolumePage, CsiVolumeList, PluginList, USERS } from "./storage/csi.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Link} from "../core/parts.js" */
 /** @import {HostVolume, HostVolumeStub,  TaskGroupHostVolumeClaim} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
 
@@ -29,7 +30,7 @@ function useNodeNames() {
   const { data = [] } = useRead("/nodes", { params: { per_page: 200 } });
   const nodeOf = (/** @type {{NodeID: string}} */ { NodeID }) => {
     const name = data.find((node) => node.ID === NodeID)?.Name;
-    return name ? html`<a href=${nodeLink(NodeID)}>${name}</a>` : html`<${Id} id=${NodeID} href=${nodeLink(NodeID)} />`;
+    return name ? <a href={nodeLink(NodeID)}>{name}</a> : <Id id={NodeID} href={nodeLink(NodeID)} />;
   };
   return { nodes: data, nodeOf };
 }
@@ -40,20 +41,30 @@ function VolumeFields() {
   const nodes = useNodeNames()
     .nodes.map((it) => [it.ID, it.Name])
     .sort((a, b) => a[1].localeCompare(b[1]));
-  return html`<p>Makes a directory on one node. Groups that ask for it by its name run only there.</p>
-    <${Field} label="Name" name="name" required />
-    <div class="field-pair">
-      <${Field} label="Namespace" name="namespace" options=${[...namespaces].map((name) => [name])} />
-      <${Field} label="Node" name="node" options=${[["", "Any"], ...nodes]} />
-    </div>
-    <${Field} label="Access" name="mode" options=${ACCESS_MODES} />
-    <${Field} label="Owner's user ID" name="uid" type="number" min="0" hint="Default: the agent's user. Tasks of the driver exec run as 65534." />`;
+  return (
+    <>
+      <p>Makes a directory on one node. Groups that ask for it by its name run only there.</p>
+      <Field label="Name" name="name" required />
+      <div class="field-pair">
+        <Field label="Namespace" name="namespace" options={[...namespaces].map((name) => [name])} />
+        <Field label="Node" name="node" options={[["", "Any"], ...nodes]} />
+      </div>
+      <Field label="Access" name="mode" options={ACCESS_MODES} />
+      <Field
+        label="Owner's user ID"
+        name="uid"
+        type="number"
+        min="0"
+        hint="Default: the agent's user. Tasks of the driver exec run as 65534."
+      />
+    </>
+  );
 }
 
 const create = () =>
   ask({
     title: "Create a volume",
-    body: html`<${VolumeFields} />`,
+    body: <VolumeFields />,
     action: "Create",
     run: async (form) => {
       const [Name, Namespace, NodeID, AccessMode, uid] = ["name", "namespace", "node", "mode", "uid"].map((name) =>
@@ -79,11 +90,16 @@ const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
     Allocations?.length
       ? {
           title: `${Name} is in use`,
-          body: html`<p>It can be deleted when its allocations have ended. Stop their jobs first.</p>`,
+          body: <p>It can be deleted when its allocations have ended. Stop their jobs first.</p>,
         }
       : {
           title: `Delete ${Name}?`,
-          body: html`<p>${PluginID ? "Deletes all data in" : "The cluster forgets the volume. The data stays in"} <code>${HostPath}</code>.</p>`,
+          body: (
+            <p>
+              {PluginID ? "Deletes all data in" : "The cluster forgets the volume. The data stays in"}{" "}
+              <code>{HostPath}</code>.
+            </p>
+          ),
           action: "Delete",
           danger: true,
           typeName: Name,
@@ -99,7 +115,11 @@ const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
 const free = ({ ID, Namespace, JobID, VolumeName }) =>
   ask({
     title: `Free the claim of ${JobID} on ${VolumeName}?`,
-    body: html`<p>The next allocation of this instance may get another volume of that name, with other data. Nothing is deleted.</p>`,
+    body: (
+      <p>
+        The next allocation of this instance may get another volume of that name, with other data. Nothing is deleted.
+      </p>
+    ),
     action: "Free",
     danger: true,
     run: () => remove(path("/volumes/claim/{claim_id}", ID), { namespace: Namespace }).then(() => "Claim freed"),
@@ -109,19 +129,30 @@ const free = ({ ID, Namespace, JobID, VolumeName }) =>
 const CLAIMS = [
   {
     title: "Volume",
-    cell: (it) =>
-      html`<a href=${volumeLink(it.VolumeID, it.Namespace)}>${it.VolumeName}</a> ${namespaceTag(it.Namespace)}`,
+    cell: (it) => (
+      <>
+        <a href={volumeLink(it.VolumeID, it.Namespace)}>{it.VolumeName}</a> {namespaceTag(it.Namespace)}
+      </>
+    ),
   },
   {
     title: "Job and group",
     kind: "wide",
-    cell: (it) => html`${jobAnchor(it)} <span class="muted">${it.TaskGroupName}</span>`,
+    cell: (it) => (
+      <>
+        {jobAnchor(it)} <span class="muted">{it.TaskGroupName}</span>
+      </>
+    ),
   },
-  { title: "Last allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
+  { title: "Last allocation", cell: (it) => <Id id={it.AllocID} href={allocationLink(it.AllocID)} /> },
   {
     title: "Actions",
     kind: "actions",
-    cell: (it) => html`<${Action} small label="Free the claim of ${it.JobID}" onClick=${() => free(it)}>Free<//>`,
+    cell: (it) => (
+      <Action small label={`Free the claim of ${it.JobID}`} onClick={() => free(it)}>
+        Free
+      </Action>
+    ),
   },
 ];
 
@@ -137,44 +168,73 @@ function HostVolumePage({ ID, Namespace }) {
   });
   const { nodeOf } = useNodeNames();
   const { data } = read;
-  const actions = data && html`<${Action} kind="danger" onClick=${() => destroy(data)}>Delete<//>`;
-  return html`<${Page} title=${data?.Name ?? "Volume"} state=${data?.State} crumbs=${[["Volumes", link(["storage"])]]} actions=${actions}>
-    ${loaded(
-      read,
-      "the volume",
-      (it) => html`<${Facts} facts=${[
-        ["ID", html`<${Id} id=${it.ID} />`],
-        ["Namespace", it.Namespace],
-        ["Node", nodeOf(it)],
-        ["In a drain", it.Migrate ? "moves to another node" : "stays"],
-        ["Moving to", it.Moving && html`${nodeOf(it.Moving)} <span class="muted">${it.Moving.Phase}</span>`],
-        ["Not moved", it.MoveFailure],
-        [
-          "Notices",
-          it.Notices?.map(
-            ({ Text, Until }) =>
-              html`<div key=${Text}>${Text}${Until && html`, to be deleted <${Time} at=${Until} />`}</div>`,
-          ),
-        ],
-        ["Capacity", capacity(it)],
-        ["Requested", !!it.RequestedCapacityMinBytes && bytes(it.RequestedCapacityMinBytes)],
-        ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],
-        ["Created", html`<${Time} at=${it.CreateTime} />`],
-        ["Directory", it.HostPath && html`<code>${it.HostPath}</code>`],
-      ]} />
-      <${Section} title="Allocations">
-        ${
-          it.Allocations?.length
-            ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
-            : html`<p class="muted">No allocation uses it. A group asks for it with a <code>volume</code> block whose source is ${it.Name}.</p>`
-        }
-      <//>
-      ${
-        !!claims.data?.length &&
-        html`<${Section} title="Claims"><${Table} label="Claims" columns=${CLAIMS} rows=${claims.data} rowKey=${byId} /><//>`
-      }`,
-    )}
-  <//>`;
+  const actions = data && (
+    <Action kind="danger" onClick={() => destroy(data)}>
+      Delete
+    </Action>
+  );
+  return (
+    <Page
+      title={data?.Name ?? "Volume"}
+      state={data?.State}
+      crumbs={[["Volumes", link(["storage"])]]}
+      actions={actions}
+    >
+      {loaded(read, "the volume", (it) => (
+        <>
+          <Facts
+            facts={[
+              ["ID", <Id id={it.ID} />],
+              ["Namespace", it.Namespace],
+              ["Node", nodeOf(it)],
+              ["In a drain", it.Migrate ? "moves to another node" : "stays"],
+              [
+                "Moving to",
+                it.Moving && (
+                  <>
+                    {nodeOf(it.Moving)} <span class="muted">{it.Moving.Phase}</span>
+                  </>
+                ),
+              ],
+              ["Not moved", it.MoveFailure],
+              [
+                "Notices",
+                it.Notices?.map(({ Text, Until }) => (
+                  <div key={Text}>
+                    {Text}
+                    {Until && (
+                      <>
+                        , to be deleted <Time at={Until} />
+                      </>
+                    )}
+                  </div>
+                )),
+              ],
+              ["Capacity", capacity(it)],
+              ["Requested", !!it.RequestedCapacityMinBytes && bytes(it.RequestedCapacityMinBytes)],
+              ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],
+              ["Created", <Time at={it.CreateTime} />],
+              ["Directory", it.HostPath && <code>{it.HostPath}</code>],
+            ]}
+          />
+          <Section title="Allocations">
+            {it.Allocations?.length ? (
+              <Table label="Allocations" columns={USERS} rows={it.Allocations} rowKey={byId} />
+            ) : (
+              <p class="muted">
+                No allocation uses it. A group asks for it with a <code>volume</code> block whose source is {it.Name}.
+              </p>
+            )}
+          </Section>
+          {!!claims.data?.length && (
+            <Section title="Claims">
+              <Table label="Claims" columns={CLAIMS} rows={claims.data} rowKey={byId} />
+            </Section>
+          )}
+        </>
+      ))}
+    </Page>
+  );
 }
 
 function VolumeList() {
@@ -184,34 +244,64 @@ function VolumeList() {
     {
       title: "Volume",
       kind: "wide",
-      cell: (it) => html`<a href=${volumeLink(it.ID, it.Namespace)}>${it.Name}</a> ${namespaceTag(it.Namespace)}`,
+      cell: (it) => (
+        <>
+          <a href={volumeLink(it.ID, it.Namespace)}>{it.Name}</a> {namespaceTag(it.Namespace)}
+        </>
+      ),
     },
     {
       title: "State",
-      cell: (it) => html`<${State} of=${it.State} tone=${it.State === "unavailable" ? "bad" : undefined} />`,
+      cell: (it) => <State of={it.State} tone={it.State === "unavailable" ? "bad" : undefined} />,
     },
     { title: "Node", cell: nodeOf },
     { title: "Capacity", cell: capacity },
     { title: "Plugin", kind: "minor", cell: (it) => it.PluginID || "registered" },
-    { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
+    { title: "Created", kind: "minor", cell: (it) => <Time at={it.CreateTime} /> },
   ];
-  const empty = html`<${Empty} title="No volumes">
-    <p>A volume is a directory of a node whose data outlives allocations. Those in a node's configuration are on the page of that node.</p>
-    <${Command} text="orch volume init" />
-  <//>`;
-  return html`<${List} label="Volumes" route="/volumes" params=${{ namespace: namespace(), type: "host" }} watch=${["HostVolume", "Node"]}
-    search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["Name", "State", "ID"]) })}
-    columns=${columns} rowKey=${byId} empty=${empty} />`;
+  const empty = (
+    <Empty title="No volumes">
+      <p>
+        A volume is a directory of a node whose data outlives allocations. Those in a node's configuration are on the
+        page of that node.
+      </p>
+      <Command text="orch volume init" />
+    </Empty>
+  );
+  return (
+    <List
+      label="Volumes"
+      route="/volumes"
+      params={{ namespace: namespace(), type: "host" }}
+      watch={["HostVolume", "Node"]}
+      search={(/** @type {string} */ text) => ({ filter: wordsIn(text, ["Name", "State", "ID"]) })}
+      columns={columns}
+      rowKey={byId}
+      empty={empty}
+    />
+  );
 }
 
-const ClaimList =
-  () => html`<${List} label="Claims" route="/volumes/claims" params=${{ namespace: namespace() }} watch=${["VolumeClaim"]}
-  search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["VolumeName", "JobID", "TaskGroupName"]) })} columns=${CLAIMS} rowKey=${byId}
-  empty=${html`<${Empty} title="No claims">
-    <p>With <code>sticky = true</code>, each instance of a group claims the volume that it used first.</p>
-  <//>`} />`;
+const ClaimList = () => (
+  <List
+    label="Claims"
+    route="/volumes/claims"
+    params={{ namespace: namespace() }}
+    watch={["VolumeClaim"]}
+    search={(/** @type {string} */ text) => ({ filter: wordsIn(text, ["VolumeName", "JobID", "TaskGroupName"]) })}
+    columns={CLAIMS}
+    rowKey={byId}
+    empty={
+      <Empty title="No claims">
+        <p>
+          With <code>sticky = true</code>, each instance of a group claims the volume that it used first.
+        </p>
+      </Empty>
+    }
+  />
+);
 
-/** @type {Map<string, () => unknown>} */
+/** @type {Map<string, () => Children>} */
 const LISTS = new Map([
   ["claims", ClaimList],
   ["volumes/csi", CsiVolumeList],
@@ -221,13 +311,24 @@ const LISTS = new Map([
 /** @param {{rest: string}} props The address of a list, `volumes/dynamic/ID@NAMESPACE`, or the same with `csi`. */
 export default function Volumes({ rest }) {
   const [, kind, id] = /^volumes\/(dynamic|csi)\/(.+)/.exec(rest) ?? [];
-  if (id) return html`<${kind === "csi" ? CsiVolumePage : HostVolumePage} ...${splitNamespace(id)} />`;
+  const VolumePage = kind === "csi" ? CsiVolumePage : HostVolumePage;
+  if (id) return <VolumePage {...splitNamespace(id)} />;
+  /** @type {Link[]} */
   const tabs = [
     ["Host volumes", link(["storage"])],
     ["Claims", link(["storage", "claims"])],
     ["CSI volumes", link(["storage", "volumes", "csi"])],
     ["Plugins", link(["storage", "plugins"])],
   ];
-  const actions = !LISTS.has(rest) && html`<${Action} kind="primary" onClick=${create}>Create a volume<//>`;
-  return html`<${Page} title="Volumes" tabs=${tabs} actions=${actions}><${LISTS.get(rest) ?? VolumeList} /><//>`;
+  const actions = !LISTS.has(rest) && (
+    <Action kind="primary" onClick={create}>
+      Create a volume
+    </Action>
+  );
+  const Listed = LISTS.get(rest) ?? VolumeList;
+  return (
+    <Page title="Volumes" tabs={tabs} actions={actions}>
+      <Listed />
+    </Page>
+  );
 }

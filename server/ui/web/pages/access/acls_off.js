@@ -1,6 +1,5 @@
 import { Command, Empty } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 
 /** The accessor of the owner's token, which only a private cluster has. */
 export const OWNER = "00000000-0000-0000-0000-006f776e6572";
@@ -13,8 +12,10 @@ export function AclsOff() {
     data.stats.security?.access === "private"
       ? "This cluster is private: its owner may do everything, and nobody else anything. To give others tokens of their own"
       : "This cluster is open: everyone who reaches this address may do everything, and needs no token. To change that";
-  return html`<${Empty} title="Access control is off">
-    <p>${callers}, run this on the machine of a server:</p>
-    <${Command} text="sudo orch operator secure" />
-  <//>`;
+  return (
+    <Empty title="Access control is off">
+      <p>{callers}, run this on the machine of a server:</p>
+      <Command text="sudo orch operator secure" />
+    </Empty>
+  );
 }

@@ -4,14 +4,15 @@ import { number, short } from "../../core/format.js";
 import { FilterLine, Table } from "../../core/list.js";
 import { Empty, loaded, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { isSearched, namespaceTag, pageOf, serversOf } from "../cluster/parts.js";
 
+/** @import {Tone} from "../../core/parts.js" */
 /** @import {AuditRow} from "../../core/api_types.js" */
 
 /** @typedef {AuditRow & {times?: number}} Entry `times` counts the requests that the row stands for. */
 
 const TAIL = 1000;
+/** @type {Record<string, Tone>} */
 const TONES = { refused: "bad", failed: "warn", done: "good" };
 
 /** @param {Entry} it */
@@ -30,25 +31,31 @@ function foldRefusedReads(entries) {
 }
 
 /** @param {Entry} it */
-const request = ({
-  Operation,
-  Endpoint,
-  Namespace,
-  times = 1,
-}) => html`${times > 1 && html`<span class="tag">last of ${number(times)} refused reads</span> `}
-  <code title=${Endpoint}>${Operation} ${Endpoint}</code> ${Namespace && namespaceTag(Namespace)}`;
+const request = ({ Operation, Endpoint, Namespace, times = 1 }) => (
+  <>
+    {times > 1 && (
+      <>
+        <span class="tag">last of {number(times)} refused reads</span>{" "}
+      </>
+    )}
+    <code title={Endpoint}>
+      {Operation} {Endpoint}
+    </code>{" "}
+    {Namespace && namespaceTag(Namespace)}
+  </>
+);
 
 /** @type {import("../../core/list.js").Column<Entry>[]} */
 const COLUMNS = [
-  { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.Time} />` },
-  { title: "Token", cell: (it) => html`<span title=${it.Accessor}>${it.Token || short(it.Accessor) || "none"}</span>` },
+  { title: "When", kind: "muted", cell: (it) => <Time at={it.Time} /> },
+  { title: "Token", cell: (it) => <span title={it.Accessor}>{it.Token || short(it.Accessor) || "none"}</span> },
   { title: "Request", kind: "wide", cell: request },
   {
     title: "Outcome",
-    cell: (it) => html`<${State} of="${outcomeOf(it)}, ${it.Status}" tone=${TONES[outcomeOf(it)]} />`,
+    cell: (it) => <State of={`${outcomeOf(it)}, ${it.Status}`} tone={TONES[outcomeOf(it)]} />,
   },
   { title: "Decided by", kind: "minor", cell: (it) => it.By },
-  { title: "From", kind: "minor", cell: (it) => html`<code>${it.Address}</code>` },
+  { title: "From", kind: "minor", cell: (it) => <code>{it.Address}</code> },
 ];
 
 export function AuditLog() {
@@ -59,26 +66,45 @@ export function AuditLog() {
     isSearched([it.Token, it.Accessor, it.Operation, it.Endpoint, it.Namespace, it.Address, outcomeOf(it)].join(" ")),
   );
   const [rows, pager] = pageOf(hasReads ? found : foldRefusedReads(found), "requests");
-  const choose = (/** @type {{target: HTMLSelectElement}} */ event) =>
-    setParams({ server: event.target.value, nextToken: "" });
+  const choose = (/** @type {{currentTarget: HTMLSelectElement}} */ event) =>
+    setParams({ server: event.currentTarget.value, nextToken: "" });
   const list = () =>
-    read.data?.length
-      ? html`${rows.length > 0 && html`<${Table} label="Requests" columns=${COLUMNS} rows=${rows} rowKey=${JSON.stringify} />`}${pager}
-        <p class="muted">Each agent records the requests that are sent to it. These are up to ${number(TAIL)} from the end of its file.</p>`
-      : html`<${Empty} title="No requests"><p>The end of this agent's audit file has no ${hasReads ? "request" : "change and no refusal"}.</p><//>`;
-  return html`<${FilterLine} label="Filter requests" hint="Filter by token, path, address or outcome">
-      <select aria-label="Agent" value=${server} onChange=${choose}>
-        <option value="">This agent</option>${serversOf(names.data).map((it) => html`<option value=${it.Name}>${it.Name}</option>`)}
-      </select>
-      <label class="choice">
-        <input type="checkbox" checked=${hasReads} onChange=${() => setParams({ reads: !hasReads, nextToken: "" })} />Every read
-      </label>
-    <//>
-    ${
-      read.error?.status === 501
-        ? html`<${Empty} title="This agent keeps no audit log">
-          <p>Add <code>audit { enabled = true }</code> to its configuration, and restart it.</p>
-        <//>`
-        : loaded(read, "the audit log", list)
-    }`;
+    read.data?.length ? (
+      <>
+        {rows.length > 0 && <Table label="Requests" columns={COLUMNS} rows={rows} rowKey={JSON.stringify} />}
+        {pager}
+        <p class="muted">
+          Each agent records the requests that are sent to it. These are up to {number(TAIL)} from the end of its file.
+        </p>
+      </>
+    ) : (
+      <Empty title="No requests">
+        <p>The end of this agent's audit file has no {hasReads ? "request" : "change and no refusal"}.</p>
+      </Empty>
+    );
+  return (
+    <>
+      <FilterLine label="Filter requests" hint="Filter by token, path, address or outcome">
+        <select aria-label="Agent" value={server} onChange={choose}>
+          <option value="">This agent</option>
+          {serversOf(names.data).map((it) => (
+            <option value={it.Name}>{it.Name}</option>
+          ))}
+        </select>
+        <label class="choice">
+          <input type="checkbox" checked={hasReads} onChange={() => setParams({ reads: !hasReads, nextToken: "" })} />
+          Every read
+        </label>
+      </FilterLine>
+      {read.error?.status === 501 ? (
+        <Empty title="This agent keeps no audit log">
+          <p>
+            Add <code>{"audit { enabled = true }"}</code> to its configuration, and restart it.
+          </p>
+        </Empty>
+      ) : (
+        loaded(read, "the audit log", list)
+      )}
+    </>
+  );
 }

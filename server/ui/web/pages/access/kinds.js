@@ -3,7 +3,7 @@ import { get, path, put } from "../../core/api.js";
 import { millis } from "../../core/format.js";
 import { Id, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useState } from "../../lib/core.js";
+import { useState } from "../../lib/core.js";
 import { entered, Field, none, tags } from "../cluster/parts.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
@@ -45,7 +45,11 @@ node {
 const DESCRIPTION = {
   title: "Description",
   kind: "wide",
-  cell: (it) => html`<span class="muted" title=${it.Description}>${it.Description}</span>`,
+  cell: (it) => (
+    <span class="muted" title={it.Description}>
+      {it.Description}
+    </span>
+  ),
 };
 
 /** @type {(items: Named[] | null | undefined) => string[]} */
@@ -56,24 +60,29 @@ const ticked = (form, name) => form.getAll(name).map((it) => ({ Name: String(it)
 const described = (form) => ({ Name: entered(form, "name"), Description: entered(form, "description") });
 
 /** @type {(item: Named | undefined, isNameFixed: boolean) => Children} */
-const nameFields = (item, isNameFixed) => html`<div class="field-pair">
-  <${Field} label="Name" name="name" required readonly=${isNameFixed && !!item} defaultValue=${item?.Name} />
-  <${Field} label="Description" name="description" defaultValue=${item?.Description} />
-</div>`;
+const nameFields = (item, isNameFixed) => (
+  <div class="field-pair">
+    <Field label="Name" name="name" required readonly={isNameFixed && !!item} defaultValue={item?.Name} />
+    <Field label="Description" name="description" defaultValue={item?.Description} />
+  </div>
+);
 
 /** @param {{legend: string, route: RouteTo<Named[]>, chosen: string[]}} props Names that no longer exist stay until they are unticked. */
 function Choices({ legend, route, chosen }) {
   const { data } = useRead(route);
   const names = [...new Set([...namesOf(data), ...chosen])].sort();
-  return html`<fieldset>
-    <legend>${legend}</legend>
-    ${names.map(
-      (name) => html`<label class="choice" key=${name}>
-      <input type="checkbox" name=${legend} value=${name} defaultChecked=${chosen.includes(name)} />${name}
-    </label>`,
-    )}
-    ${data && !names.length && html`<span class="muted">None exists yet.</span>`}
-  </fieldset>`;
+  return (
+    <fieldset>
+      <legend>{legend}</legend>
+      {names.map((name) => (
+        <label class="choice" key={name}>
+          <input type="checkbox" name={legend} value={name} defaultChecked={chosen.includes(name)} />
+          {name}
+        </label>
+      ))}
+      {data && !names.length && <span class="muted">None exists yet.</span>}
+    </fieldset>
+  );
 }
 
 /**
@@ -113,9 +122,19 @@ const policies = {
       cell: ({ JobACL }) => (JobACL?.Namespace ? `${JobACL.JobID || "*"}@${JobACL.Namespace}` : none),
     },
   ],
-  Fields: ({ item }) => html`${nameFields(item, true)}
-    <${Field} label="Rules" name="rules" rows="16" required defaultValue=${item?.Rules ?? EXAMPLE_RULES}
-      hint="Blocks: namespace, node_pool, host_volume, node, agent, operator. Each has a policy: read, write or deny." />`,
+  Fields: ({ item }) => (
+    <>
+      {nameFields(item, true)}
+      <Field
+        label="Rules"
+        name="rules"
+        rows={16}
+        required
+        defaultValue={item?.Rules ?? EXAMPLE_RULES}
+        hint="Blocks: namespace, node_pool, host_volume, node, agent, operator. Each has a policy: read, write or deny."
+      />
+    </>
+  ),
   save: (form, item) => putNamed(policyRoute, item, { ...described(form), Rules: String(form.get("rules")) }),
   afterChange: "Tokens and roles that name this policy get its rules.",
   afterDelete: "Tokens and roles with this policy lose what it permits.",
@@ -132,8 +151,12 @@ const roles = {
   purpose: "A role is a named set of policies, which tokens can have.",
   id: (it) => it.ID,
   columns: [DESCRIPTION, { title: "Policies", cell: (it) => tags(namesOf(it.Policies)) }],
-  Fields: ({ item }) =>
-    html`${nameFields(item, false)}<${Choices} legend="Policies" route="/acl/policies" chosen=${namesOf(item?.Policies)} />`,
+  Fields: ({ item }) => (
+    <>
+      {nameFields(item, false)}
+      <Choices legend="Policies" route="/acl/policies" chosen={namesOf(item?.Policies)} />
+    </>
+  ),
   save: async (form, item) => {
     await put(item ? path("/acl/role/{role_id}", item.ID) : "/acl/role", {
       ID: item?.ID,
@@ -152,23 +175,33 @@ function TokenFields({ item }) {
     ["client", "Client: what its policies permit"],
     ["management", "Management: everything"],
   ];
-  return html`<div class="field-pair">
-      <${Field} label="Name" name="name" defaultValue=${item?.Name} />
-      <${Field} label="Type" name="type" options=${types} value=${type}
-        onChange=${(/** @type {{target: HTMLSelectElement}} */ event) => setType(event.target.value)} />
-      ${!item && html`<${Field} label="Expires after" name="ttl" placeholder="never" hint="Such as 30m or 8h." />`}
-    </div>
-    ${
-      type === "client" &&
-      html`<${Choices} legend="Policies" route="/acl/policies" chosen=${item?.Policies ?? []} />
-      <${Choices} legend="Roles" route="/acl/roles" chosen=${namesOf(item?.Roles)} />`
-    }`;
+  return (
+    <>
+      <div class="field-pair">
+        <Field label="Name" name="name" defaultValue={item?.Name} />
+        <Field
+          label="Type"
+          name="type"
+          options={types}
+          value={type}
+          onChange={(event) => setType(event.currentTarget.value)}
+        />
+        {!item && <Field label="Expires after" name="ttl" placeholder="never" hint="Such as 30m or 8h." />}
+      </div>
+      {type === "client" && (
+        <>
+          <Choices legend="Policies" route="/acl/policies" chosen={item?.Policies ?? []} />
+          <Choices legend="Roles" route="/acl/roles" chosen={namesOf(item?.Roles)} />
+        </>
+      )}
+    </>
+  );
 }
 
 /** @param {AclToken} token */
 function expiry({ ExpirationTime: at }) {
-  if (!millis(at)) return html`<span class="muted">never</span>`;
-  return millis(at) < Date.now() ? html`<${State} of="expired" />` : html`<${Time} at=${at} />`;
+  if (!millis(at)) return <span class="muted">never</span>;
+  return millis(at) < Date.now() ? <State of="expired" /> : <Time at={at} />;
 }
 
 /** @type {Kind<AclToken>} */
@@ -188,8 +221,8 @@ const tokens = {
       kind: "wide",
       cell: (it) => tags([...(it.Policies ?? []), ...namesOf(it.Roles).map((name) => `role ${name}`)]),
     },
-    { title: "Accessor ID", kind: "minor", cell: (it) => html`<${Id} id=${it.AccessorID} />` },
-    { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
+    { title: "Accessor ID", kind: "minor", cell: (it) => <Id id={it.AccessorID} /> },
+    { title: "Created", kind: "minor", cell: (it) => <Time at={it.CreateTime} /> },
     { title: "Expires", cell: expiry },
   ],
   Fields: TokenFields,
@@ -219,8 +252,17 @@ const namespaces = {
   purpose: "A namespace keeps the jobs, variables and volumes of a team apart. Your token has rights in none.",
   id: (it) => it.Name,
   columns: [DESCRIPTION, { title: "Quota", cell: (it) => it.Quota || none }],
-  Fields: ({ item }) => html`${nameFields(item, true)}
-    <${Field} label="Quota" name="quota" defaultValue=${item?.Quota} hint="The name of a quota that exists, or empty for no limit." />`,
+  Fields: ({ item }) => (
+    <>
+      {nameFields(item, true)}
+      <Field
+        label="Quota"
+        name="quota"
+        defaultValue={item?.Quota}
+        hint="The name of a quota that exists, or empty for no limit."
+      />
+    </>
+  ),
   save: (form, item) => putNamed(namespaceRoute, item, { ...described(form), Quota: entered(form, "quota") }),
   afterChange: "Jobs, variables and volumes can be put into this namespace, within its quota.",
   afterDelete: "The agent refuses while the namespace has variables, volumes, or jobs that have not ended.",

@@ -7,13 +7,14 @@ import { List, wordsIn } from "../../core/list.js";
 import { Action, Command, Copy, Empty, loaded, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { token } from "../../core/session.js";
-import { html } from "../../lib/core.js";
 import { submitted, useAnswer } from "../cluster/parts.js";
 import { share } from "../node/room.js";
 import { AclsOff, OWNER } from "./acls_off.js";
 import { AuditLog } from "./audit.js";
 import { KINDS } from "./kinds.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Link} from "../../core/parts.js" */
 /** @import {AclToken, QuotaSpec} from "../../core/api_types.js" */
 /** @import {Kind, Named} from "./kinds.js" */
 
@@ -27,8 +28,15 @@ const nameOf = (kind, item) => item.Name || short(kind.id(item));
 const showSecret = ({ SecretID }) =>
   ask({
     title: "The token's secret",
-    body: html`<p>Copy it now: these pages do not show it again.</p>
-    <span class="command"><code>${SecretID}</code><${Copy} text=${SecretID} what="the secret" /></span>`,
+    body: (
+      <>
+        <p>Copy it now: these pages do not show it again.</p>
+        <span class="command">
+          <code>{SecretID}</code>
+          <Copy text={SecretID} what="the secret" />
+        </span>
+      </>
+    ),
   });
 
 /** @param {KindProps & {item?: Named}} props */
@@ -36,7 +44,7 @@ function Form({ part, kind, item }) {
   const submit = submitted((form) =>
     ask({
       title: `${item ? "Save" : "Create"} the ${kind.noun}${form.get("name") && ` ${form.get("name")}`}?`,
-      body: html`<p>${kind.afterChange}</p>`,
+      body: <p>{kind.afterChange}</p>,
       action: item ? "Save" : "Create",
       run: async () => {
         // These routes have no check-and-set, and an old form could bring back a revoked right.
@@ -50,16 +58,21 @@ function Form({ part, kind, item }) {
       },
     }),
   );
-  return html`<form class="form card padded" onSubmit=${submit}><fieldset class="stack" disabled=${settings.readOnly}>
-    <${kind.Fields} item=${item} />
-    ${
-      !settings.readOnly &&
-      html`<div class="row end">
-      <a class="button" href=${listLink(part)}>Cancel</a>
-      <button class="button primary">${item ? "Save" : "Create"}</button>
-    </div>`
-    }
-  </fieldset></form>`;
+  return (
+    <form class="form card padded" onSubmit={submit}>
+      <fieldset class="stack" disabled={settings.readOnly}>
+        <kind.Fields item={item} />
+        {!settings.readOnly && (
+          <div class="row end">
+            <a class="button" href={listLink(part)}>
+              Cancel
+            </a>
+            <button class="button primary">{item ? "Save" : "Create"}</button>
+          </div>
+        )}
+      </fieldset>
+    </form>
+  );
 }
 
 /** @param {KindProps & {id: string}} props */
@@ -70,7 +83,7 @@ function EditPage({ part, kind, id }) {
   const destroy = () =>
     ask({
       title: `Delete the ${kind.noun} ${name}?`,
-      body: html`<p>${kind.afterDelete}</p>`,
+      body: <p>{kind.afterDelete}</p>,
       action: "Delete",
       danger: true,
       run: async () => {
@@ -79,52 +92,90 @@ function EditPage({ part, kind, id }) {
         return `Deleted the ${kind.noun}`;
       },
     });
-  const actions = read.data && html`<${Action} kind="danger" onClick=${destroy}>Delete<//>`;
-  return html`<${Page} title=${name} crumbs=${[[kind.title, listLink(part)]]} actions=${actions}>
-    ${loaded(read, `the ${kind.noun}`, (item) => html`<${Form} part=${part} kind=${kind} item=${item} />`)}
-  <//>`;
+  const actions = read.data && (
+    <Action kind="danger" onClick={destroy}>
+      Delete
+    </Action>
+  );
+  return (
+    <Page title={name} crumbs={[[kind.title, listLink(part)]]} actions={actions}>
+      {loaded(read, `the ${kind.noun}`, (item) => (
+        <Form part={part} kind={kind} item={item} />
+      ))}
+    </Page>
+  );
 }
 
 /** @param {KindProps} props */
 function KindList({ part, kind }) {
   /** @param {Named} item The address of the form for new objects needs a parameter to mean one that is named `new`. */
-  const name = (item) =>
-    html`<a href=${link(["administration", part, kind.id(item)], { stored: kind.id(item) === "new" })}>${nameOf(kind, item)}</a>`;
-  return html`<${List} label=${kind.title} route=${kind.listRoute} watch=${[kind.topic]} columns=${[{ title: "Name", cell: name }, ...kind.columns]}
-    search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, kind.searched) })} rowKey=${kind.id}
-    empty=${html`<${Empty} title="No ${kind.title.toLowerCase()}"><p>${kind.purpose}</p><//>`} />`;
+  const name = (item) => (
+    <a href={link(["administration", part, kind.id(item)], { stored: kind.id(item) === "new" })}>
+      {nameOf(kind, item)}
+    </a>
+  );
+  return (
+    <List
+      label={kind.title}
+      route={kind.listRoute}
+      watch={[kind.topic]}
+      columns={[{ title: "Name", cell: name }, ...kind.columns]}
+      search={(/** @type {string} */ text) => ({ filter: wordsIn(text, kind.searched) })}
+      rowKey={kind.id}
+      empty={
+        <Empty title={`No ${kind.title.toLowerCase()}`}>
+          <p>{kind.purpose}</p>
+        </Empty>
+      }
+    />
+  );
 }
 
 function Quotas() {
   const usages = useRead("/quota-usages", { every: 5000 });
-  /** @type {(resource: "CPU" | "MemoryMB", format: (amount: number) => string) => (quota: QuotaSpec) => unknown} */
+  /** @type {(resource: "CPU" | "MemoryMB", format: (amount: number) => string) => (quota: QuotaSpec) => Children} */
   const use = (resource, format) => (quota) => {
     // Only the limit of the cluster's own region has a usage.
     const used = usages.data?.find((it) => it.Name === quota.Name)?.Used ?? {};
     const limit = quota.Limits?.find((it) => used[it.Hash]);
     if (!limit) return null;
     const [amount, max] = [used[limit.Hash].RegionLimit?.[resource] ?? 0, limit.RegionLimit?.[resource] ?? 0];
-    return max > 0
-      ? share(amount, max, format)
-      : max < 0
-        ? "forbidden"
-        : html`${format(amount)} <span class="muted">without a limit</span>`;
+    return max > 0 ? (
+      share(amount, max, format)
+    ) : max < 0 ? (
+      "forbidden"
+    ) : (
+      <>
+        {format(amount)} <span class="muted">without a limit</span>
+      </>
+    );
   };
   const columns = [
     { title: "Name", cell: (/** @type {QuotaSpec} */ it) => it.Name },
     {
       title: "Description",
       kind: "wide",
-      cell: (/** @type {QuotaSpec} */ it) => html`<span class="muted">${it.Description}</span>`,
+      cell: (/** @type {QuotaSpec} */ it) => <span class="muted">{it.Description}</span>,
     },
     { title: "CPU", cell: use("CPU", megahertz) },
     { title: "Memory", cell: use("MemoryMB", mebibytes) },
   ];
-  const empty = html`<${Empty} title="No quotas">
-    <p>A quota limits what the jobs of its namespaces reserve.</p><${Command} text="orch quota init" />
-  <//>`;
-  return html`<${List} label="Quotas" route="/quotas" watch=${["Namespace"]} columns=${columns}
-    rowKey=${(/** @type {QuotaSpec} */ it) => it.Name} empty=${empty} />`;
+  const empty = (
+    <Empty title="No quotas">
+      <p>A quota limits what the jobs of its namespaces reserve.</p>
+      <Command text="orch quota init" />
+    </Empty>
+  );
+  return (
+    <List
+      label="Quotas"
+      route="/quotas"
+      watch={["Namespace"]}
+      columns={columns}
+      rowKey={(/** @type {QuotaSpec} */ it) => it.Name}
+      empty={empty}
+    />
+  );
 }
 
 /** @param {{rest: string}} props `KIND`, `KIND/new` or `KIND/ID`. */
@@ -137,24 +188,26 @@ export default function Access({ rest }) {
   const isSecured = rights.error?.status !== 400 && own.data?.AccessorID !== OWNER;
   const isOff = !!kind?.listRoute.startsWith("/acl/") && !isSecured;
   if (kind && id && !isOff) {
-    if (id !== "new" || param("stored")) return html`<${EditPage} part=${part} kind=${kind} id=${id} />`;
-    return html`<${Page} title="Create a ${kind.noun}" crumbs=${[[kind.title, listLink(part)]]}><${Form} part=${part} kind=${kind} /><//>`;
+    if (id !== "new" || param("stored")) return <EditPage part={part} kind={kind} id={id} />;
+    return (
+      <Page title={`Create a ${kind.noun}`} crumbs={[[kind.title, listLink(part)]]}>
+        <Form part={part} kind={kind} />
+      </Page>
+    );
   }
-  const tabs = [
-    ...[...KINDS].map(([name, it]) => [it.title, listLink(name)]),
-    ["Quotas", listLink("quotas")],
-    ["Audit log", listLink("audit")],
-  ];
-  const create =
-    kind &&
-    !isOff &&
-    !settings.readOnly &&
-    html`<a class="button primary" href=${link(["administration", part, "new"])}>Create a ${kind.noun}</a>`;
-  const other = part === "audit" ? AuditLog : Quotas;
-  const content = isOff
-    ? html`<${AclsOff} />`
-    : kind
-      ? html`<${KindList} part=${part} kind=${kind} />`
-      : html`<${other} />`;
-  return html`<${Page} title="Access" tabs=${tabs} actions=${create}>${(rights.data || rights.error) && content}<//>`;
+  /** @type {Link[]} */
+  const tabs = [...KINDS].map(([name, it]) => [it.title, listLink(name)]);
+  tabs.push(["Quotas", listLink("quotas")], ["Audit log", listLink("audit")]);
+  const create = kind && !isOff && !settings.readOnly && (
+    <a class="button primary" href={link(["administration", part, "new"])}>
+      Create a {kind.noun}
+    </a>
+  );
+  const Other = part === "audit" ? AuditLog : Quotas;
+  const content = isOff ? <AclsOff /> : kind ? <KindList part={part} kind={kind} /> : <Other />;
+  return (
+    <Page title="Access" tabs={tabs} actions={create}>
+      {(rights.data || rights.error) && content}
+    </Page>
+  );
 }

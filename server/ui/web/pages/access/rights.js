@@ -2,7 +2,6 @@
 import { get, path } from "../../core/api.js";
 import { Table } from "../../core/list.js";
 import { loaded, Section } from "../../core/parts.js";
-import { html } from "../../lib/core.js";
 import { useAnswer } from "../cluster/parts.js";
 
 /** @import {PolicyText} from "../../core/api_types.js" */
@@ -77,14 +76,14 @@ function merged(policies) {
 
 /** @param {string[]} granted */
 function sentence(granted) {
-  if (granted.includes("deny")) return html`<span class="toned bad">nothing</span>`;
+  if (granted.includes("deny")) return <span class="toned bad">nothing</span>;
   const shown = granted.filter((it) => !HIDDEN_CAPABILITIES.test(it));
   return (shown.length ? shown : granted).map((it) => WORDS[it] ?? it.replaceAll("-", " ")).join(" · ");
 }
 
 /** @type {import("../../core/list.js").Column<Right>[]} */
 const COLUMNS = [
-  { title: "For", cell: ([scope]) => html`<span title=${scope}>${scope}</span>` },
+  { title: "For", cell: ([scope]) => <span title={scope}>{scope}</span> },
   { title: "You may", kind: "wide wrap", cell: ([, granted]) => sentence(granted) },
 ];
 
@@ -98,12 +97,19 @@ async function rulesOf({ Name }) {
 export function Rights({ policies }) {
   const parsed = () => Promise.all(policies.map(rulesOf));
   const read = useAnswer(parsed, JSON.stringify(policies));
-  return html`<${Section} title="Your rights">${loaded(
-    read,
-    "your rights",
-    (rules) => html`
-    <${Table} label="Rights" columns=${COLUMNS} rows=${merged(rules.filter((it) => !!it))} rowKey=${(/** @type {Right} */ [scope]) => scope} />
-    <p class="muted">Where several names match, only the closest counts. The rules below are exact.</p>`,
-  )}
-  <//>`;
+  return (
+    <Section title="Your rights">
+      {loaded(read, "your rights", (rules) => (
+        <>
+          <Table
+            label="Rights"
+            columns={COLUMNS}
+            rows={merged(rules.filter((it) => !!it))}
+            rowKey={(/** @type {Right} */ [scope]) => scope}
+          />
+          <p class="muted">Where several names match, only the closest counts. The rules below are exact.</p>
+        </>
+      ))}
+    </Section>
+  );
 }

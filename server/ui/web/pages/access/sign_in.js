@@ -5,7 +5,7 @@ import { millis } from "../../core/format.js";
 import { Command, Facts, Id, loaded, Notice, Page, Section, Time } from "../../core/parts.js";
 import { hasLeader, useRead } from "../../core/read.js";
 import { isTokenKnown, setToken, tabStorage, token } from "../../core/session.js";
-import { html, signal, useState } from "../../lib/core.js";
+import { signal, useState } from "../../lib/core.js";
 import { entered, Field, submitted, tags, useAnswer } from "../cluster/parts.js";
 import { AclsOff } from "./acls_off.js";
 import { Rights } from "./rights.js";
@@ -113,68 +113,121 @@ function Forms() {
       enter(granted.SecretID, remember, param("back"));
     }),
   );
-  return html`<div class="sign-in stack card padded">
-    ${error && html`<div role="alert"><${Notice} tone="bad" title="You are not signed in"><p>${error.message}</p><//></div>`}
-    ${methods("OIDC").map(
-      ({
-        Name,
-      }) => html`<form class="stack" onSubmit=${submitted(() => signIn(() => leaveForProvider(Name, remember)))}>
-      <button class="button primary" disabled=${isBusy}>Sign in with ${Name}</button>
-    </form>`,
-    )}
-    <form class="stack" onSubmit=${withToken}>
-      <${Field} label="Secret ID of a token" name="secret" type="password" required />
-      <button class="button ${methods("OIDC").length ? "" : "primary"}" disabled=${isBusy}>Sign in with the token</button>
-    </form>
-    ${
-      methods("JWT").length > 0 &&
-      html`<form class="stack" onSubmit=${withJwt}>
-      <div class="field-pair">
-        <${Field} label="JWT" name="jwt" type="password" required />
-        <${Field} label="Auth method" name="method" options=${methods("JWT").map((it) => [it.Name])} />
-      </div>
-      <button class="button" disabled=${isBusy}>Sign in with the JWT</button>
-    </form>`
-    }
-    <label class="choice"><input type="checkbox" checked=${remember} onChange=${() => setRemember(!remember)} />Remember in this tab</label>
-    <p class="muted">The token is forgotten when the tab is closed; without this, at each reload. From a terminal that has a token, or with sudo on a server of a private cluster:</p>
-    <${Command} text="orch ui -authenticate" />
-  </div>`;
+  return (
+    <div class="sign-in stack card padded">
+      {error && (
+        <div role="alert">
+          <Notice tone="bad" title="You are not signed in">
+            <p>{error.message}</p>
+          </Notice>
+        </div>
+      )}
+      {methods("OIDC").map(({ Name }) => (
+        <form class="stack" onSubmit={submitted(() => signIn(() => leaveForProvider(Name, remember)))}>
+          <button class="button primary" disabled={isBusy}>
+            Sign in with {Name}
+          </button>
+        </form>
+      ))}
+      <form class="stack" onSubmit={withToken}>
+        <Field label="Secret ID of a token" name="secret" type="password" required />
+        <button class={`button ${methods("OIDC").length ? "" : "primary"}`} disabled={isBusy}>
+          Sign in with the token
+        </button>
+      </form>
+      {methods("JWT").length > 0 && (
+        <form class="stack" onSubmit={withJwt}>
+          <div class="field-pair">
+            <Field label="JWT" name="jwt" type="password" required />
+            <Field label="Auth method" name="method" options={methods("JWT").map((it) => [it.Name])} />
+          </div>
+          <button class="button" disabled={isBusy}>
+            Sign in with the JWT
+          </button>
+        </form>
+      )}
+      <label class="choice">
+        <input type="checkbox" checked={remember} onChange={() => setRemember(!remember)} />
+        Remember in this tab
+      </label>
+      <p class="muted">
+        The token is forgotten when the tab is closed; without this, at each reload. From a terminal that has a token,
+        or with sudo on a server of a private cluster:
+      </p>
+      <Command text="orch ui -authenticate" />
+    </div>
+  );
 }
 
 /** @param {{own: AclToken, policies: PolicyText[]}} props */
-const Account = ({ own, policies }) => html`<${Facts} facts=${[
-  ["Name", own.Name],
-  ["Type", own.Type],
-  ["Accessor ID", html`<${Id} id=${own.AccessorID} />`],
-  ["Roles", tags(own.Roles?.map((role) => role.Name))],
-  ["Created", html`<${Time} at=${own.CreateTime} />`],
-  ["Expires", millis(own.ExpirationTime) ? html`<${Time} at=${own.ExpirationTime} />` : "never"],
-]} />
-  ${
-    own.Type === "management"
-      ? html`<${Notice} tone="warn" title="This token may do everything"><p>For daily work, create one with policies.</p><//>`
-      : policies.length
-        ? html`<${Rights} policies=${policies} />
-          ${policies.map((it) => html`<${Section} title="Policy ${it.Name}"><pre class="card">${it.Rules}</pre><//>`)}`
-        : html`<${Notice} tone="warn" title="This token has no policy that exists, and permits nothing" />`
-  }`;
+const Account = ({ own, policies }) => (
+  <>
+    <Facts
+      facts={[
+        ["Name", own.Name],
+        ["Type", own.Type],
+        ["Accessor ID", <Id id={own.AccessorID} />],
+        ["Roles", tags(own.Roles?.map((role) => role.Name))],
+        ["Created", <Time at={own.CreateTime} />],
+        ["Expires", millis(own.ExpirationTime) ? <Time at={own.ExpirationTime} /> : "never"],
+      ]}
+    />
+    {own.Type === "management" ? (
+      <Notice tone="warn" title="This token may do everything">
+        <p>For daily work, create one with policies.</p>
+      </Notice>
+    ) : policies.length ? (
+      <>
+        <Rights policies={policies} />
+        {policies.map((it) => (
+          <Section title={`Policy ${it.Name}`}>
+            <pre class="card">{it.Rules}</pre>
+          </Section>
+        ))}
+      </>
+    ) : (
+      <Notice tone="warn" title="This token has no policy that exists, and permits nothing" />
+    )}
+  </>
+);
 
 export default function SignIn() {
   const rights = useRead("/orch/acl/permissions", { every: 30_000 });
   const own = useRead(token.value ? "/acl/token/self" : null, { every: 30_000 });
-  const signOut =
-    token.value && html`<button type="button" class="button" onClick=${() => setToken("")}>Sign out</button>`;
-  if (rights.error?.status === 400) return html`<${Page} title="Sign in" actions=${signOut}><${AclsOff} /><//>`;
+  const signOut = token.value && (
+    <button type="button" class="button" onClick={() => setToken("")}>
+      Sign out
+    </button>
+  );
+  if (rights.error?.status === 400)
+    return (
+      <Page title="Sign in" actions={signOut}>
+        <AclsOff />
+      </Page>
+    );
   const isRefused = own.error?.status === 403 || own.error?.status === 404;
   if (!token.value || isRefused) {
-    return html`<${Page} title="Sign in" actions=${signOut}>
-      ${isRefused && html`<${Notice} tone="warn" title="Your token is not valid any more"><p>The agent says: ${own.error?.message}</p><//>`}
-      ${isTokenKnown.value && (rights.data || rights.error) && html`<${Forms} />`}
-    <//>`;
+    return (
+      <Page title="Sign in" actions={signOut}>
+        {isRefused && (
+          <Notice tone="warn" title="Your token is not valid any more">
+            <p>The agent says: {own.error?.message}</p>
+          </Notice>
+        )}
+        {isTokenKnown.value && (rights.data || rights.error) && <Forms />}
+      </Page>
+    );
   }
-  return html`<${Page} title="Your token" actions=${signOut}>
-    ${loaded(own, "your token", (it) => loaded(rights, "your policies", ({ Policies }) => html`<${Account} own=${it} policies=${Policies ?? []} />`))}
-    ${param("back") && html`<${Section} title="Use another token"><${Forms} /><//>`}
-  <//>`;
+  return (
+    <Page title="Your token" actions={signOut}>
+      {loaded(own, "your token", (it) =>
+        loaded(rights, "your policies", ({ Policies }) => <Account own={it} policies={Policies ?? []} />),
+      )}
+      {param("back") && (
+        <Section title="Use another token">
+          <Forms />
+        </Section>
+      )}
+    </Page>
+  );
 }

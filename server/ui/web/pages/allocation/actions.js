@@ -3,7 +3,6 @@ import { link, settings } from "../../core/address.js";
 import { path, put } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { count, short } from "../../core/format.js";
-import { html } from "../../lib/core.js";
 import { isActive, runningTasks } from "./state.js";
 
 /** @import {AllocationBase} from "./state.js" */
@@ -30,14 +29,18 @@ function changeEach(chosen, { verb, subject = "", effect, send }) {
   if (!allocs.length)
     return ask({
       title: `Nothing to ${verb.toLowerCase()}`,
-      body: html`<p>All of these have ended or are stopping.</p>`,
+      body: <p>All of these have ended or are stopping.</p>,
     });
   const skipped = chosen.length - allocs.length;
   let done = 0;
   ask({
     title: `${verb} ${subject}${named(allocs)}?`,
-    body: html`<p>${effect(allocs)}</p>
-      ${skipped > 0 && html`<p class="muted">Left out, because ended or stopping: ${count(skipped, "allocation")}.</p>`}`,
+    body: (
+      <>
+        <p>{effect(allocs)}</p>
+        {skipped > 0 && <p class="muted">Left out, because ended or stopping: {count(skipped, "allocation")}.</p>}
+      </>
+    ),
     action: verb,
     danger: verb === "Stop",
     run: async () => {
@@ -78,7 +81,12 @@ export const stop = (allocs) =>
 export const replace = (alloc) =>
   ask({
     title: `Replace ${named([alloc])} now?`,
-    body: html`<p>Places a new allocation of the group ${alloc.TaskGroup}, without the delay and the limit of its reschedule policy.</p>`,
+    body: (
+      <p>
+        Places a new allocation of the group {alloc.TaskGroup}, without the delay and the limit of its reschedule
+        policy.
+      </p>
+    ),
     action: "Replace",
     run: () =>
       put(path("/allocation/{alloc_id}/stop", alloc.ID), undefined, { reschedule: true }).then(
@@ -90,8 +98,22 @@ export const replace = (alloc) =>
 export const signal = (alloc, task) =>
   ask({
     title: `Send a signal to ${task ? `task ${task} of ` : ""}${named([alloc])}?`,
-    body: html`<p>It goes to ${task ?? runningTasks(alloc).join(", ")} ${where([alloc])}. Most signals end a program that does not handle them.</p>
-    <label class="field">Signal<select name="signal">${SIGNALS.map((name) => html`<option>${name}</option>`)}</select></label>`,
+    body: (
+      <>
+        <p>
+          It goes to {task ?? runningTasks(alloc).join(", ")} {where([alloc])}. Most signals end a program that does not
+          handle them.
+        </p>
+        <label class="field">
+          Signal
+          <select name="signal">
+            {SIGNALS.map((name) => (
+              <option>{name}</option>
+            ))}
+          </select>
+        </label>
+      </>
+    ),
     action: "Send",
     run: async (form) => {
       await put(path("/client/allocation/{alloc_id}/signal", alloc.ID), {
@@ -110,5 +132,9 @@ export function ShellLink({ alloc, task, small }) {
     namespace: alloc.Namespace,
   });
   const label = small ? `Shell in ${task ?? short(alloc.ID)}` : undefined;
-  return html`<a class="button ${small ? "small" : ""}" data-key="e" href=${href} aria-label=${label}>Shell</a>`;
+  return (
+    <a class={`button ${small ? "small" : ""}`} data-key="e" href={href} aria-label={label}>
+      Shell
+    </a>
+  );
 }

@@ -2,7 +2,6 @@
 import { duration, millis } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { now, Section, State, Time } from "../../core/parts.js";
-import { html } from "../../lib/core.js";
 import { hasEnded, inPlainWords, isFailure } from "./state.js";
 
 /** @import {Allocation, TaskEvent} from "../../core/api_types.js" */
@@ -43,22 +42,37 @@ function Timeline({ alloc, tasks, rows }) {
   /** @param {number} ms */
   const share = (ms) => `${(100 * ms) / (end - start || 1)}%`;
   /** @param {Phase} phase */
-  const bar = ({ name, from, to = end }) =>
-    html`<span class=${TONES[name]} title="${name}, ${duration(to - from)}" style=${{ left: share(from - start), width: share(to - from) }} />`;
-  return html`<div class="timeline card" aria-hidden="true">
-    ${tasks.map(
-      (task) => html`<span>${task}</span>
-      <div class="lane">${phasesOf(
-        rows.filter((row) => row.task === task),
-        isOver(task),
-      ).map(bar)}</div>`,
-    )}
-    <div class="scale muted">
-      <span>${clock(start)}</span>
-      <span class="row">${Object.entries(TONES).map(([name, tone]) => html`<span class="swatch ${tone}">${name}</span>`)}</span>
-      <span>${tasks.every(isOver) ? clock(end) : "now"}</span>
+  const bar = ({ name, from, to = end }) => (
+    <span
+      class={TONES[name]}
+      title={`${name}, ${duration(to - from)}`}
+      style={{ left: share(from - start), width: share(to - from) }}
+    />
+  );
+  return (
+    <div class="timeline card" aria-hidden="true">
+      {tasks.map((task) => (
+        <>
+          <span>{task}</span>
+          <div class="lane">
+            {phasesOf(
+              rows.filter((row) => row.task === task),
+              isOver(task),
+            ).map(bar)}
+          </div>
+        </>
+      ))}
+      <div class="scale muted">
+        <span>{clock(start)}</span>
+        <span class="row">
+          {Object.entries(TONES).map(([name, tone]) => (
+            <span class={`swatch ${tone}`}>{name}</span>
+          ))}
+        </span>
+        <span>{tasks.every(isOver) ? clock(end) : "now"}</span>
+      </div>
     </div>
-  </div>`;
+  );
 }
 
 /** @param {{alloc: Allocation, tasks: string[]}} props */
@@ -70,17 +84,22 @@ export function Events({ alloc, tasks }) {
   /** @type {(Column<Row> | false)[]} */
   const columns = [
     { title: "Time", cell: (row) => clock(millis(row.Time)) },
-    { title: "Age", kind: "minor muted", cell: (row) => html`<${Time} at=${row.Time} />` },
+    { title: "Age", kind: "minor muted", cell: (row) => <Time at={row.Time} /> },
     tasks.length > 1 && { title: "Task", cell: (row) => row.task },
-    { title: "Event", cell: (row) => (row.failed ? html`<${State} of=${row.Type} tone="bad" />` : row.Type) },
+    { title: "Event", cell: (row) => (row.failed ? <State of={row.Type} tone="bad" /> : row.Type) },
     { title: "Message", kind: "wide wrap", cell: (row) => inPlainWords(row.DisplayMessage) },
   ];
   return (
-    rows.length > 0 &&
-    html`<${Section} title="Events">
-    <${Timeline} alloc=${alloc} tasks=${tasks} rows=${rows} />
-    <${Table} label="All events" columns=${columns.filter(Boolean)} rows=${rows.toReversed().sort((a, b) => b.Time - a.Time)}
-      rowKey=${(/** @type {Row} */ row) => `${row.task} ${row.Time} ${row.Type} ${row.DisplayMessage}`} />
-  <//>`
+    rows.length > 0 && (
+      <Section title="Events">
+        <Timeline alloc={alloc} tasks={tasks} rows={rows} />
+        <Table
+          label="All events"
+          columns={columns.filter((it) => !!it)}
+          rows={rows.toReversed().sort((a, b) => b.Time - a.Time)}
+          rowKey={(/** @type {Row} */ row) => `${row.task} ${row.Time} ${row.Type} ${row.DisplayMessage}`}
+        />
+      </Section>
+    )
   );
 }

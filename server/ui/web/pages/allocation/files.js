@@ -6,10 +6,11 @@ import { bytes, millis, number, short } from "../../core/format.js";
 import { FilterLine, searchText, Table } from "../../core/list.js";
 import { Empty, Failure, loaded, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
 import { saveFile } from "../logs/save.js";
 import { plainText } from "../logs/text.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {Allocation, FileInfo} from "../../core/api_types.js" */
 
 const MAX_ENTRIES = 500;
@@ -33,22 +34,42 @@ function Directory({ id, file, linkTo }) {
       title: "Name",
       kind: "wide",
       sort: "Name",
-      cell: (it) => html`<a href=${linkTo(it.Name)}>${it.Name}${it.IsDir && "/"}</a>`,
+      cell: (it) => (
+        <a href={linkTo(it.Name)}>
+          {it.Name}
+          {it.IsDir && "/"}
+        </a>
+      ),
     },
     { title: "Size", kind: "number", sort: "Size", cell: (it) => !it.IsDir && bytes(it.Size) },
-    { title: "Mode", kind: "minor", cell: (it) => html`<code class="muted">${it.FileMode}</code>` },
-    { title: "Changed", sort: "ModTime", cell: (it) => html`<${Time} at=${it.ModTime} />` },
+    { title: "Mode", kind: "minor", cell: (it) => <code class="muted">{it.FileMode}</code> },
+    { title: "Changed", sort: "ModTime", cell: (it) => <Time at={it.ModTime} /> },
   ];
   return loaded(read, "the directory", (all) => {
-    if (!all?.length) return html`<${Empty} title="This directory is empty" />`;
+    if (!all?.length) return <Empty title="This directory is empty" />;
     const [order, direction] = [ORDERS[param("sort")] ?? ORDERS.Name, param("desc") === "true" ? -1 : 1];
     const rows = all.filter((it) => it.Name.toLowerCase().includes(searchText().toLowerCase()));
     rows.sort((a, b) => Number(b.IsDir) - Number(a.IsDir) || direction * order(a, b));
-    const table = html`<${Table} label="Files" columns=${columns} rows=${rows.slice(0, MAX_ENTRIES)} defaultSort="Name"
-      rowKey=${(/** @type {FileInfo} */ it) => it.Name} />`;
-    return html`${(all.length > 20 || searchText()) && html`<${FilterLine} label="Filter files" />`}
-      ${rows.length ? table : html`<${Empty} title="The filter hides all files" />`}
-      ${rows.length > MAX_ENTRIES && html`<p class="muted">The first ${MAX_ENTRIES} of ${number(rows.length)}. Filter to find the others.</p>`}`;
+    const table = (
+      <Table
+        label="Files"
+        columns={columns}
+        rows={rows.slice(0, MAX_ENTRIES)}
+        defaultSort="Name"
+        rowKey={(/** @type {FileInfo} */ it) => it.Name}
+      />
+    );
+    return (
+      <>
+        {(all.length > 20 || searchText()) && <FilterLine label="Filter files" />}
+        {rows.length ? table : <Empty title="The filter hides all files" />}
+        {rows.length > MAX_ENTRIES && (
+          <p class="muted">
+            The first {MAX_ENTRIES} of {number(rows.length)}. Filter to find the others.
+          </p>
+        )}
+      </>
+    );
   });
 }
 
@@ -87,21 +108,36 @@ function Preview({ id, file, info, follows }) {
     reader.queue = reader.queue.then(() => (turn === reader.wanted ? read() : undefined));
   }, [info.Size, info.ModTime, follows]);
   useEffect(() => () => URL.revokeObjectURL(content?.image ?? ""), [content]);
-  const box = useRef(/** @type {HTMLElement | null} */ (null));
+  const box = useRef(/** @type {HTMLPreElement | null} */ (null));
   useLayoutEffect(() => void (follows && box.current?.scrollTo(0, box.current.scrollHeight)), [content, follows]);
 
-  if (!content) return html`<p class="loading muted">Loading the file…</p>`;
-  if (content.error) return html`<${Failure} error=${content.error} what="the file" />`;
+  if (!content) return <p class="loading muted">Loading the file…</p>;
+  if (content.error) return <Failure error={content.error} what="the file" />;
   if (content.image)
-    return html`<div class="card padded file-image"><img src=${content.image} alt=${info.Name} /></div>`;
+    return (
+      <div class="card padded file-image">
+        <img src={content.image} alt={info.Name} />
+      </div>
+    );
   if (content.text === undefined)
-    return html`<${Empty} title="This file is not text"><p>Download it to open it.</p><//>`;
-  if (!content.text) return html`<${Empty} title="This file is empty" />`;
-  return html`<pre class="card file-text" ref=${box} tabindex="0" role="group" aria-label="Content">${content.text}</pre>
-    ${
-      info.Size > MAX_TEXT_BYTES &&
-      html`<p class="muted">The ${follows ? "last" : "first"} ${bytes(MAX_TEXT_BYTES)}. The download has all of it.</p>`
-    }`;
+    return (
+      <Empty title="This file is not text">
+        <p>Download it to open it.</p>
+      </Empty>
+    );
+  if (!content.text) return <Empty title="This file is empty" />;
+  return (
+    <>
+      <pre class="card file-text" ref={box} tabindex={0} role="group" aria-label="Content">
+        {content.text}
+      </pre>
+      {info.Size > MAX_TEXT_BYTES && (
+        <p class="muted">
+          The {follows ? "last" : "first"} {bytes(MAX_TEXT_BYTES)}. The download has all of it.
+        </p>
+      )}
+    </>
+  );
 }
 
 /** @param {{id: string, file: string, name: string}} props */
@@ -116,7 +152,11 @@ function Download({ id, file, name }) {
     }
     setBusy(false);
   };
-  return html`<button type="button" class="button" disabled=${isBusy} onClick=${download}>${isBusy ? "Downloading…" : "Download"}</button>`;
+  return (
+    <button type="button" class="button" disabled={isBusy} onClick={download}>
+      {isBusy ? "Downloading…" : "Download"}
+    </button>
+  );
 }
 
 /** @param {{alloc: Allocation, task?: string, parts: string[], linkTo: (...parts: string[]) => string}} props */
@@ -128,25 +168,34 @@ export function Files({ alloc: { ID: id }, task, parts, linkTo }) {
     every: follows ? FOLLOW_EVERY_MS : undefined,
   });
   const names = [task ?? short(id), ...parts];
-  /** @type {(name: string, index: number) => unknown} */
+  /** @type {(name: string, index: number) => Children} */
   const crumb = (name, index) =>
-    index < parts.length
-      ? html`<a href=${linkTo("fs", ...parts.slice(0, index))}>${name}</a>`
-      : html`<strong>${name}</strong>`;
-  return html`<div class="section-head">
-      <nav class="crumbs file-path" aria-label="Directories">${names.map(crumb)}</nav>
-      ${
-        stat.data?.IsDir === false &&
-        html`<div class="row">
-        <span class="muted">${bytes(stat.data.Size)}, changed <${Time} at=${stat.data.ModTime} /></span>
-        <button type="button" class="button" aria-pressed=${follows} onClick=${() => setParams({ follow: !follows })}>Follow</button>
-        <${Download} id=${id} file=${file} name=${names.at(-1)} />
-      </div>`
-      }
-    </div>
-    ${loaded(stat, parts.length ? "the file" : "the allocation's directory", (info) =>
-      info.IsDir
-        ? html`<${Directory} id=${id} file=${file} linkTo=${(/** @type {string} */ name) => linkTo("fs", ...parts, name)} />`
-        : html`<${Preview} id=${id} file=${file} info=${info} follows=${follows} />`,
-    )}`;
+    index < parts.length ? <a href={linkTo("fs", ...parts.slice(0, index))}>{name}</a> : <strong>{name}</strong>;
+  return (
+    <>
+      <div class="section-head">
+        <nav class="crumbs file-path" aria-label="Directories">
+          {names.map(crumb)}
+        </nav>
+        {stat.data?.IsDir === false && (
+          <div class="row">
+            <span class="muted">
+              {bytes(stat.data.Size)}, changed <Time at={stat.data.ModTime} />
+            </span>
+            <button type="button" class="button" aria-pressed={follows} onClick={() => setParams({ follow: !follows })}>
+              Follow
+            </button>
+            <Download id={id} file={file} name={names.at(-1) ?? ""} />
+          </div>
+        )}
+      </div>
+      {loaded(stat, parts.length ? "the file" : "the allocation's directory", (info) =>
+        info.IsDir ? (
+          <Directory id={id} file={file} linkTo={(/** @type {string} */ name) => linkTo("fs", ...parts, name)} />
+        ) : (
+          <Preview id={id} file={file} info={info} follows={follows} />
+        ),
+      )}
+    </>
+  );
 }

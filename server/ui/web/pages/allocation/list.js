@@ -4,7 +4,6 @@ import { short } from "../../core/format.js";
 import { List, Table, wordsIn } from "../../core/list.js";
 import { Id, State, Time } from "../../core/parts.js";
 import { isCutOff } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { USAGE_SORTS, usageColumns, useUsage } from "../usage.js";
 import { restart, ShellLink, stop } from "./actions.js";
 import { hasEnded, holdsOf, jobOf, statusMessage, stateOf } from "./state.js";
@@ -19,37 +18,73 @@ const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
 /** @param {AllocListStub} alloc */
 function details(alloc) {
   const { text, failed } = statusMessage(alloc);
-  return failed
-    ? html`<span class="cause">${text}</span>`
-    : html`<span class="muted one-line" title=${text}>${text}</span>`;
+  return failed ? (
+    <span class="cause">{text}</span>
+  ) : (
+    <span class="muted one-line" title={text}>
+      {text}
+    </span>
+  );
 }
 
 /** @param {AllocListStub} alloc */
-const job = (alloc) =>
-  html`<div class="long-name"><a href=${jobLink(jobOf(alloc))} title="Namespace ${alloc.Namespace}">${alloc.JobID}</a></div>`;
+const job = (alloc) => (
+  <div class="long-name">
+    <a href={jobLink(jobOf(alloc))} title={`Namespace ${alloc.Namespace}`}>
+      {alloc.JobID}
+    </a>
+  </div>
+);
 
 /** @param {AllocListStub} alloc */
-const state = (alloc) => html`<${State} of=${stateOf(alloc)} />
-  ${alloc.DeploymentStatus?.Canary && html`${" "}<span class="tag">canary</span>`}
-  ${
-    holdsOf(alloc).length > 0 &&
-    html`${" "}<span class="tag" title=${holdsOf(alloc)
-      .map((it) => it.Reason)
-      .join("; ")}>hold</span>`
-  }
-  ${alloc.DeploymentStatus?.Healthy === false && alloc.ClientStatus === "running" && html`${" "}<span class="tag">unhealthy</span>`}`;
+const state = (alloc) => (
+  <>
+    <State of={stateOf(alloc)} />
+    {alloc.DeploymentStatus?.Canary && (
+      <>
+        {" "}
+        <span class="tag">canary</span>
+      </>
+    )}
+    {holdsOf(alloc).length > 0 && (
+      <>
+        {" "}
+        <span
+          class="tag"
+          title={holdsOf(alloc)
+            .map((it) => it.Reason)
+            .join("; ")}
+        >
+          hold
+        </span>
+      </>
+    )}
+    {alloc.DeploymentStatus?.Healthy === false && alloc.ClientStatus === "running" && (
+      <>
+        {" "}
+        <span class="tag">unhealthy</span>
+      </>
+    )}
+  </>
+);
 
 /** @param {AllocListStub} alloc The log of a whole job needs a server. */
 const logOf = (alloc) =>
   isCutOff.value ? allocationLink(alloc.ID, "logs") : logsLink(jobOf(alloc), { alloc: short(alloc.ID) });
 
 /** @param {AllocListStub} alloc */
-const links = (alloc) => html`<${ShellLink} small alloc=${alloc} />
-  <a class="button small" data-key="l" href=${logOf(alloc)} aria-label="Log of ${short(alloc.ID)}">Log</a>`;
+const links = (alloc) => (
+  <>
+    <ShellLink small alloc={alloc} />
+    <a class="button small" data-key="l" href={logOf(alloc)} aria-label={`Log of ${short(alloc.ID)}`}>
+      Log
+    </a>
+  </>
+);
 
 /** @param {AllocListStub} alloc */
 const restarts = (alloc) =>
-  tasksOf(alloc).reduce((sum, task) => sum + task.Restarts, 0) || html`<span class="muted">0</span>`;
+  tasksOf(alloc).reduce((sum, task) => sum + task.Restarts, 0) || <span class="muted">0</span>;
 
 /** @param {string} text The states "stopped" and "stopping" are the desired status `stop`. */
 const search = (text) => ({
@@ -75,7 +110,13 @@ function AllocationTable({ columns, rows, isWhole, ...table }) {
   const sorted = field
     ? rows.toSorted((a, b) => sign * ((usageOf(b)?.[field] ?? -1) - (usageOf(a)?.[field] ?? -1)))
     : rows;
-  return html`<${Table} ...${table} rows=${sorted} columns=${columns.toSpliced(-4, 0, ...usageColumns(usageOf, { canSort: isWhole }))} />`;
+  return (
+    <Table
+      {...table}
+      rows={sorted}
+      columns={columns.toSpliced(-4, 0, ...usageColumns(usageOf, { canSort: isWhole }))}
+    />
+  );
 }
 
 /**
@@ -92,35 +133,42 @@ function AllocationTable({ columns, rows, isWhole, ...table }) {
 export function AllocationList({ showJob, showNode, ...list }) {
   /** @type {(Column<AllocListStub> | false | undefined)[]} */
   const columns = [
-    { title: "Allocation", cell: (alloc) => html`<${Id} id=${alloc.ID} href=${allocationLink(alloc.ID)} />` },
+    { title: "Allocation", cell: (alloc) => <Id id={alloc.ID} href={allocationLink(alloc.ID)} /> },
     showJob && { title: "Job", cell: job },
     {
       title: "Group",
-      cell: (alloc) => html`${alloc.TaskGroup}<span class="muted">${/\[\d+\]$/.exec(alloc.Name)?.[0]}</span>`,
+      cell: (alloc) => (
+        <>
+          {alloc.TaskGroup}
+          <span class="muted">{/\[\d+\]$/.exec(alloc.Name)?.[0]}</span>
+        </>
+      ),
     },
     { title: "State", cell: state },
     { title: "Cause, or last event", kind: "wide wrap", cell: details },
     showNode && {
       title: "Node",
-      cell: (alloc) => html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>`,
+      cell: (alloc) => <a href={nodeLink(alloc.NodeID)}>{alloc.NodeName || short(alloc.NodeID)}</a>,
     },
-    { title: "Created", cell: (alloc) => html`<${Time} at=${alloc.CreateTime} />` },
+    { title: "Created", cell: (alloc) => <Time at={alloc.CreateTime} /> },
     { title: "Version", kind: "number minor", cell: (alloc) => alloc.JobVersion },
     { title: "Restarts", kind: "number minor", cell: restarts },
     { title: "Actions", kind: "actions", cell: links },
   ];
-  return html`<${List}
-    label="Allocations"
-    ...${list}
-    search=${search}
-    hint="Filter by ID, name, state or node: web failed"
-    Rows=${AllocationTable}
-    columns=${columns.filter(Boolean)}
-    rowKey=${(/** @type {AllocListStub} */ alloc) => alloc.ID}
-    rowName=${(/** @type {AllocListStub} */ alloc) => short(alloc.ID)}
-    bulk=${[
-      { label: "Restart", run: restart },
-      { label: "Stop", run: stop },
-    ]}
-  />`;
+  return (
+    <List
+      label="Allocations"
+      {...list}
+      search={search}
+      hint="Filter by ID, name, state or node: web failed"
+      Rows={AllocationTable}
+      columns={columns.filter((it) => !!it)}
+      rowKey={(/** @type {AllocListStub} */ alloc) => alloc.ID}
+      rowName={(/** @type {AllocListStub} */ alloc) => short(alloc.ID)}
+      bulk={[
+        { label: "Restart", run: restart },
+        { label: "Stop", run: stop },
+      ]}
+    />
+  );
 }

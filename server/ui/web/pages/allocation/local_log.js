@@ -3,7 +3,7 @@ import { param } from "../../core/address.js";
 import { path, request } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { Empty, loaded } from "../../core/parts.js";
-import { html, useEffect, useLayoutEffect, useRef } from "../../lib/core.js";
+import { useEffect, useLayoutEffect, useRef } from "../../lib/core.js";
 import { useAnswer } from "../cluster/parts.js";
 import { Choice } from "../logs/search.js";
 import { plainText } from "../logs/text.js";
@@ -13,10 +13,14 @@ const TAIL_EVERY_MS = 2000;
 
 /** @param {{text: string}} props Follows the end, unless the user has scrolled away from it. */
 function Tail({ text }) {
-  const box = useRef(/** @type {HTMLElement | null} */ (null));
+  const box = useRef(/** @type {HTMLPreElement | null} */ (null));
   const wasAtEnd = !box.current || box.current.scrollTop + box.current.clientHeight >= box.current.scrollHeight - 2;
   useLayoutEffect(() => void (wasAtEnd && box.current?.scrollTo(0, box.current.scrollHeight)), [text]);
-  return html`<pre class="card file-text" ref=${box} tabindex="0" role="group" aria-label="Output">${text.split("\n").map(plainText).join("\n")}</pre>`;
+  return (
+    <pre class="card file-text" ref={box} tabindex={0} role="group" aria-label="Output">
+      {text.split("\n").map(plainText).join("\n")}
+    </pre>
+  );
 }
 
 /** @param {{id: string, tasks: string[]}} props */
@@ -30,13 +34,25 @@ export function LocalLog({ id, tasks }) {
     const timer = (read.data || (read.error && read.error.status !== 403)) && setTimeout(read.reload, TAIL_EVERY_MS);
     return () => clearTimeout(timer || undefined);
   }, [read.data, read.error]);
-  return html`<div class="row">
-      ${tasks.length > 1 && html`<${Choice} name="task" label="Task" options=${tasks.map((name, index) => [index ? name : "", name])} />`}
-      <${Choice} name="type" label="Stream" options=${[
-        ["", "stdout"],
-        ["stderr", "stderr"],
-      ]} />
-      <span class="muted">Without a server, this is the last ${bytes(TAIL_BYTES)} of one stream.</span>
-    </div>
-    ${loaded(read, "the log", ({ text }) => (text ? html`<${Tail} key="${task} ${type}" text=${text} />` : html`<${Empty} title="No output yet" />`))}`;
+  return (
+    <>
+      <div class="row">
+        {tasks.length > 1 && (
+          <Choice name="task" label="Task" options={tasks.map((name, index) => [index ? name : "", name])} />
+        )}
+        <Choice
+          name="type"
+          label="Stream"
+          options={[
+            ["", "stdout"],
+            ["stderr", "stderr"],
+          ]}
+        />
+        <span class="muted">Without a server, this is the last {bytes(TAIL_BYTES)} of one stream.</span>
+      </div>
+      {loaded(read, "the log", ({ text }) =>
+        text ? <Tail key={`${task} ${type}`} text={text} /> : <Empty title="No output yet" />,
+      )}
+    </>
+  );
 }

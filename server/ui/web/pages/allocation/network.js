@@ -3,7 +3,6 @@ import { path } from "../../core/api.js";
 import { Table } from "../../core/list.js";
 import { Copy, Section, State, Time, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { groupOf, hasEnded, inPlainWords } from "./state.js";
 
 /** @import {AllocatedPortMapping, Allocation, CheckResult} from "../../core/api_types.js" */
@@ -21,29 +20,53 @@ export function Ports({ alloc }) {
   /** @param {AllocatedPortMapping} port */
   const fact = ({ Label = "", HostIP = "", Value, To = 0 }) => {
     const address = `${HostIP.includes(":") ? `[${HostIP}]` : HostIP}:${Value}`;
-    return html`<div key=${Label}>
-      <dt>${Label}${To > 0 && To !== Value && `, to port ${To}`}</dt>
-      <dd class="id">
-        <a class="mono" href="${/https/i.test(Label) ? "https" : "http"}://${address}" target="_blank" rel="noopener">${address}</a>
-        <${Copy} text=${address} what="the address of ${Label}" />
-      </dd>
-    </div>`;
+    return (
+      <div key={Label}>
+        <dt>
+          {Label}
+          {To > 0 && To !== Value && `, to port ${To}`}
+        </dt>
+        <dd class="id">
+          <a
+            class="mono"
+            href={`${/https/i.test(Label) ? "https" : "http"}://${address}`}
+            target="_blank"
+            rel="noopener"
+          >
+            {address}
+          </a>
+          <Copy text={address} what={`the address of ${Label}`} />
+        </dd>
+      </div>
+    );
   };
-  return html`<${Section} title="Ports"><dl class="facts card">${ports.map(fact)}</dl><//>`;
+  return (
+    <Section title="Ports">
+      <dl class="facts card">{ports.map(fact)}</dl>
+    </Section>
+  );
 }
 
 /** @type {Column<CheckResult>[]} */
 const CHECK_COLUMNS = [
   { title: "Check", cell: (check) => check.Check },
   { title: "Service", cell: (check) => check.Service },
-  { title: "State", cell: (check) => html`<${State} of=${CHECK_STATES[check.Status]} tone=${toneOf(check.Status)} />` },
+  { title: "State", cell: (check) => <State of={CHECK_STATES[check.Status]} tone={toneOf(check.Status)} /> },
   {
     title: "Output",
     kind: "wide wrap",
-    cell: ({ StatusCode, Output }) =>
-      html`${!!StatusCode && html`<span class="tag">${StatusCode}</span> `}<code class="check-output">${inPlainWords(Output ?? "")}</code>`,
+    cell: ({ StatusCode, Output }) => (
+      <>
+        {!!StatusCode && (
+          <>
+            <span class="tag">{StatusCode}</span>{" "}
+          </>
+        )}
+        <code class="check-output">{inPlainWords(Output ?? "")}</code>
+      </>
+    ),
   },
-  { title: "Checked", kind: "minor", cell: (check) => html`<${Time} at=${check.Timestamp * 1e9} />` },
+  { title: "Checked", kind: "minor", cell: (check) => <Time at={check.Timestamp * 1e9} /> },
 ];
 
 /** @param {{alloc: Allocation, task?: string}} props A task shows its own checks and those of its group. */
@@ -56,9 +79,15 @@ export function Checks({ alloc, task }) {
   const checks = Object.values(data ?? {}).filter((check) => !task || !check.Task || check.Task === task);
   checks.sort((a, b) => a.Service.localeCompare(b.Service) || a.Check.localeCompare(b.Check));
   return (
-    checks.length > 0 &&
-    html`<${Section} title="Checks" aside=${error && html`<span class="muted">Outdated: ${error.message}</span>`}>
-    <${Table} label="All checks" columns=${CHECK_COLUMNS} rows=${checks} rowKey=${(/** @type {CheckResult} */ check) => check.ID} />
-  <//>`
+    checks.length > 0 && (
+      <Section title="Checks" aside={error && <span class="muted">Outdated: {error.message}</span>}>
+        <Table
+          label="All checks"
+          columns={CHECK_COLUMNS}
+          rows={checks}
+          rowKey={(/** @type {CheckResult} */ check) => check.ID}
+        />
+      </Section>
+    )
   );
 }

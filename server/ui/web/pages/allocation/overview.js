@@ -5,21 +5,30 @@ import { bytes, megahertz, millis, short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Bar, Facts, Id, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
 import { isCutOff, useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import History from "../history.js";
 import { ShellLink } from "./actions.js";
 import { Events } from "./events.js";
 import { Checks, Ports } from "./network.js";
 import { groupOf, holdsOf, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
 
+/** @import {Fact} from "../../core/parts.js" */
 /** @import {AllocResourceUsage, Allocation, Reason, Task} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
 const STATS_EVERY_MS = 2000;
 
 /** @param {Reason} reason */
-const sentence = ({ Text, Until }) =>
-  html`${Text}${millis(Until) > Date.now() && html` (next change <${Time} at=${Until} />)`}`;
+const sentence = ({ Text, Until }) => (
+  <>
+    {Text}
+    {millis(Until) > Date.now() && (
+      <>
+        {" "}
+        (next change <Time at={Until} />)
+      </>
+    )}
+  </>
+);
 
 /** @param {{alloc: Allocation}} props Says nothing about an allocation that simply runs. */
 function Cause({ alloc }) {
@@ -34,24 +43,41 @@ function Cause({ alloc }) {
   const others = (why.Reasons ?? [])
     .slice(1)
     .filter(({ Code }) => !["running", "failed", "placed", "replaced"].includes(Code));
-  const actions = html`${why.Cause?.HasExited && html`<a class="button" href=${allocationLink(alloc.ID, why.Cause.Task, "logs")}>Read its log</a>`}
-    ${next && html`<a class="button" href=${allocationLink(next)}>Open the replacement</a>`}`;
-  return html`<${Notice} tone=${tone} title=${sentence(why.Summary)} actions=${(why.Cause?.HasExited || next) && actions}>
-    ${others.map((reason) => html`<p>${sentence(reason)}</p>`)}
-  <//>`;
+  const actions = (
+    <>
+      {why.Cause?.HasExited && (
+        <a class="button" href={allocationLink(alloc.ID, why.Cause.Task, "logs")}>
+          Read its log
+        </a>
+      )}
+      {next && (
+        <a class="button" href={allocationLink(next)}>
+          Open the replacement
+        </a>
+      )}
+    </>
+  );
+  return (
+    <Notice tone={tone} title={sentence(why.Summary)} actions={(why.Cause?.HasExited || next) && actions}>
+      {others.map((reason) => (
+        <p>{sentence(reason)}</p>
+      ))}
+    </Notice>
+  );
 }
 
 /** @param {{alloc: Allocation, tasks: string[]}} props */
 const Holds = ({ alloc, tasks }) =>
   holdsOf(alloc)
     .filter((it) => tasks.includes(it.task))
-    .map(
-      ({ task, Reason, Until }) =>
-        html`<${Notice} key=${task} tone="busy" title="Task ${task} holds off restarts and updates">
-    <p>${Reason}</p>
-    <p class="muted">Latest end: ${new Date(millis(Until)).toLocaleString()} (<${Time} at=${Until} />)</p>
-  <//>`,
-    );
+    .map(({ task, Reason, Until }) => (
+      <Notice key={task} tone="busy" title={`Task ${task} holds off restarts and updates`}>
+        <p>{Reason}</p>
+        <p class="muted">
+          Latest end: {new Date(millis(Until)).toLocaleString()} (<Time at={Until} />)
+        </p>
+      </Notice>
+    ));
 
 /** @param {Task} task Its image, module or command. */
 function programOf({ Config }) {
@@ -65,53 +91,73 @@ const roleOf = ({ Lifecycle }) => Lifecycle && (Lifecycle.Sidecar ? `${Lifecycle
 /** @param {{alloc: Allocation, task?: Task}} props */
 function Details({ alloc, task }) {
   /** @param {string | undefined} id */
-  const other = (id) => id && html`<${Id} id=${id} href=${allocationLink(id)} />`;
-  const node = ["Node", html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>`];
-  const version = ["Job version", html`<a href=${jobLink(jobOf(alloc), "versions")}>${alloc.Job.Version}</a>`];
+  const other = (id) => id && <Id id={id} href={allocationLink(id)} />;
+  /** @type {Fact} */
+  const node = ["Node", <a href={nodeLink(alloc.NodeID)}>{alloc.NodeName || short(alloc.NodeID)}</a>];
+  /** @type {Fact} */
+  const version = ["Job version", <a href={jobLink(jobOf(alloc), "versions")}>{alloc.Job.Version}</a>];
   if (task) {
     const state = alloc.TaskStates?.[task.Name];
     /** @param {string | null | undefined} at */
-    const time = (at) => millis(at) > 0 && html`<${Time} at=${at} />`;
+    const time = (at) => millis(at) > 0 && <Time at={at} />;
     const program = programOf(task);
-    return html`<${Facts} facts=${[
-      ["Driver", task.Driver],
-      ["Lifecycle", roleOf(task)],
-      node,
-      version,
-      ["Started", time(state?.StartedAt)],
-      ["Ended", time(state?.FinishedAt)],
-      ["Restarts", state?.Restarts],
-      [
-        "Volumes",
-        task.VolumeMounts?.map((it) => `${it.Volume} at ${it.Destination}${it.ReadOnly ? " (read-only)" : ""}`).join(
-          ", ",
-        ),
-      ],
-      ["Runs", program && html`<code class="task-program" title=${program}>${program}</code>`],
-    ]} />`;
+    return (
+      <Facts
+        facts={[
+          ["Driver", task.Driver],
+          ["Lifecycle", roleOf(task)],
+          node,
+          version,
+          ["Started", time(state?.StartedAt)],
+          ["Ended", time(state?.FinishedAt)],
+          ["Restarts", state?.Restarts],
+          [
+            "Volumes",
+            task.VolumeMounts?.map(
+              (it) => `${it.Volume} at ${it.Destination}${it.ReadOnly ? " (read-only)" : ""}`,
+            ).join(", "),
+          ],
+          [
+            "Runs",
+            program && (
+              <code class="task-program" title={program}>
+                {program}
+              </code>
+            ),
+          ],
+        ]}
+      />
+    );
   }
   const { Healthy, Canary } = alloc.DeploymentStatus ?? {};
-  return html`<${Facts} facts=${[
-    ["ID", html`<${Id} id=${alloc.ID} />`],
-    [
-      "Group",
-      html`<a href=${jobLink(jobOf(alloc), alloc.TaskGroup)}>${alloc.TaskGroup}${/\[\d+\]$/.exec(alloc.Name)?.[0]}</a>`,
-    ],
-    ["Namespace", alloc.Namespace !== "default" && alloc.Namespace],
-    node,
-    version,
-    [
-      "In its deployment",
-      [Canary && "canary", Healthy && "healthy", Healthy === false && "unhealthy"].filter(Boolean).join(", "),
-    ],
-    ["Created", html`<${Time} at=${alloc.CreateTime} />`],
-    [
-      "Evaluation",
-      alloc.EvalID && html`<${Id} id=${alloc.EvalID} href=${link(["evaluations"], { currentEval: alloc.EvalID })} />`,
-    ],
-    ["Previous allocation", other(alloc.PreviousAllocation)],
-    ["Next allocation", other(alloc.NextAllocation)],
-  ]} />`;
+  return (
+    <Facts
+      facts={[
+        ["ID", <Id id={alloc.ID} />],
+        [
+          "Group",
+          <a href={jobLink(jobOf(alloc), alloc.TaskGroup)}>
+            {alloc.TaskGroup}
+            {/\[\d+\]$/.exec(alloc.Name)?.[0]}
+          </a>,
+        ],
+        ["Namespace", alloc.Namespace !== "default" && alloc.Namespace],
+        node,
+        version,
+        [
+          "In its deployment",
+          [Canary && "canary", Healthy && "healthy", Healthy === false && "unhealthy"].filter(Boolean).join(", "),
+        ],
+        ["Created", <Time at={alloc.CreateTime} />],
+        [
+          "Evaluation",
+          alloc.EvalID && <Id id={alloc.EvalID} href={link(["evaluations"], { currentEval: alloc.EvalID })} />,
+        ],
+        ["Previous allocation", other(alloc.PreviousAllocation)],
+        ["Next allocation", other(alloc.NextAllocation)],
+      ]}
+    />
+  );
 }
 
 /** @param {{alloc: Allocation, tasks: Task[], stats?: AllocResourceUsage}} props */
@@ -119,37 +165,61 @@ function Tasks({ alloc, tasks, stats }) {
   /** @type {(task: Task, kind: "cpu" | "memory", format: (value: number) => string) => import("preact").ComponentChildren} */
   const used = ({ Name }, kind, format) => {
     const [usage, max] = [runningTasks(alloc).includes(Name) && stats?.Tasks?.[Name], reservedFor(alloc, [Name])[kind]];
-    if (!usage) return html`<span class="muted">– / ${format(max)}</span>`;
+    if (!usage) return <span class="muted">– / {format(max)}</span>;
     const value = kind === "cpu" ? usage.ResourceUsage.CpuStats.TotalTicks : memoryOf(usage);
-    return html`<${Bar} value=${value} max=${max} tone=${value > 0.9 * max ? "warn" : undefined}>${format(value)} / ${format(max)}<//>`;
+    return (
+      <Bar value={value} max={max} tone={value > 0.9 * max ? "warn" : undefined}>
+        {format(value)} / {format(max)}
+      </Bar>
+    );
   };
   /** @param {Task} task */
-  const name = (task) =>
-    html`<a href=${allocationLink(alloc.ID, task.Name)}>${task.Name}</a> ${roleOf(task) && html`<span class="tag">${roleOf(task)}</span>`}`;
+  const name = (task) => (
+    <>
+      <a href={allocationLink(alloc.ID, task.Name)}>{task.Name}</a>{" "}
+      {roleOf(task) && <span class="tag">{roleOf(task)}</span>}
+    </>
+  );
   /** @param {Task} task */
-  const links = ({ Name }) => html`<${ShellLink} small alloc=${alloc} task=${Name} />
-    <a class="button small" data-key="l" href=${allocationLink(alloc.ID, Name, "logs")} aria-label="Log of ${Name}">Log</a>`;
+  const links = ({ Name }) => (
+    <>
+      <ShellLink small alloc={alloc} task={Name} />
+      <a class="button small" data-key="l" href={allocationLink(alloc.ID, Name, "logs")} aria-label={`Log of ${Name}`}>
+        Log
+      </a>
+    </>
+  );
   /** @type {Column<Task>[]} */
   const columns = [
     { title: "Task", cell: name },
     {
       title: "State",
-      cell: (task) =>
-        html`<${State} of=${alloc.ClientStatus === "lost" ? "lost" : taskStateOf(alloc.TaskStates?.[task.Name])} />`,
+      cell: (task) => (
+        <State of={alloc.ClientStatus === "lost" ? "lost" : taskStateOf(alloc.TaskStates?.[task.Name])} />
+      ),
     },
     {
       title: "Runs",
       kind: "wide",
-      cell: (task) => html`${task.Driver} <span class="muted" title=${programOf(task)}>${programOf(task)}</span>`,
+      cell: (task) => (
+        <>
+          {task.Driver}{" "}
+          <span class="muted" title={programOf(task)}>
+            {programOf(task)}
+          </span>
+        </>
+      ),
     },
     { title: "CPU", cell: (task) => used(task, "cpu", megahertz) },
     { title: "Memory", cell: (task) => used(task, "memory", bytes) },
     { title: "Restarts", kind: "number", cell: (task) => alloc.TaskStates?.[task.Name]?.Restarts ?? 0 },
     { title: "Actions", kind: "actions", cell: links },
   ];
-  return html`<${Section} title="Tasks">
-    <${Table} label="All tasks" columns=${columns} rows=${tasks} rowKey=${(/** @type {Task} */ it) => it.Name} />
-  <//>`;
+  return (
+    <Section title="Tasks">
+      <Table label="All tasks" columns={columns} rows={tasks} rowKey={(/** @type {Task} */ it) => it.Name} />
+    </Section>
+  );
 }
 
 /** @param {{alloc: Allocation, task?: string}} props */
@@ -161,17 +231,29 @@ export function Overview({ alloc, task }) {
     every: STATS_EVERY_MS,
   });
   const params = { namespace: alloc.Namespace, group: alloc.TaskGroup, node: alloc.NodeID };
-  return html`<${Cause} alloc=${alloc} />
-    <${Holds} alloc=${alloc} tasks=${names} />
-    <${Details} alloc=${alloc} task=${task && tasks[0]} />
-    ${stats.error && html`<${Notice} tone="warn" title="CPU and memory are not known"><p>${stats.error.message}</p><//>`}
-    <${Tasks} alloc=${alloc} tasks=${tasks} stats=${stats.error ? undefined : stats.data} />
-    ${
-      !isCutOff.value &&
-      html`<${History} title="All allocations of ${alloc.TaskGroup} on this node" route=${path("/orch/job/{job_id}/stats", alloc.JobID)}
-        params=${params} requests=${false} isOptional=${!running.length} />`
-    }
-    <${Checks} alloc=${alloc} task=${task} />
-    <${Ports} alloc=${alloc} />
-    <${Events} alloc=${alloc} tasks=${names} />`;
+  return (
+    <>
+      <Cause alloc={alloc} />
+      <Holds alloc={alloc} tasks={names} />
+      <Details alloc={alloc} task={task ? tasks[0] : undefined} />
+      {stats.error && (
+        <Notice tone="warn" title="CPU and memory are not known">
+          <p>{stats.error.message}</p>
+        </Notice>
+      )}
+      <Tasks alloc={alloc} tasks={tasks} stats={stats.error ? undefined : stats.data} />
+      {!isCutOff.value && (
+        <History
+          title={`All allocations of ${alloc.TaskGroup} on this node`}
+          route={path("/orch/job/{job_id}/stats", alloc.JobID)}
+          params={params}
+          requests={false}
+          isOptional={!running.length}
+        />
+      )}
+      <Checks alloc={alloc} task={task} />
+      <Ports alloc={alloc} />
+      <Events alloc={alloc} tasks={names} />
+    </>
+  );
 }

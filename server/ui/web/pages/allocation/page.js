@@ -4,7 +4,7 @@ import { path } from "../../core/api.js";
 import { short } from "../../core/format.js";
 import { Action, Empty, loaded, Page } from "../../core/parts.js";
 import { isCutOff, useRead } from "../../core/read.js";
-import { html, useEffect } from "../../lib/core.js";
+import { useEffect } from "../../lib/core.js";
 import { LogView } from "../logs/view.js";
 import { replace, restart, ShellLink, signal, stop } from "./actions.js";
 import { Files } from "./files.js";
@@ -12,6 +12,7 @@ import { LocalLog } from "./local_log.js";
 import { Overview } from "./overview.js";
 import { groupOf, isActive, isUnreplaced, jobOf, runningTasks, stateOf, taskStateOf } from "./state.js";
 
+/** @import {Link} from "../../core/parts.js" */
 /** @import {AllocListStub, Allocation} from "../../core/api_types.js" */
 
 const ID_LENGTH = 36;
@@ -31,22 +32,42 @@ function Finder({ prefix, parts }) {
   }, [only]);
   /** @param {AllocListStub[]} found */
   const choices = (found) =>
-    found.length
-      ? html`<${Empty} title="Several allocations begin with ${prefix}">
-      ${found.map((it) => html`<a href=${target(it)}>${it.ID} · ${it.Name}</a>`)}
-    <//>`
-      : html`<${Empty} title="No allocation begins with ${prefix}"><p>It may have been collected. The log of its job keeps its last lines.</p><//>`;
-  return html`<${Page} title="Allocation ${prefix}">${!only && loaded(read, "the allocation", choices)}<//>`;
+    found.length ? (
+      <Empty title={`Several allocations begin with ${prefix}`}>
+        {found.map((it) => (
+          <a href={target(it)}>
+            {it.ID} · {it.Name}
+          </a>
+        ))}
+      </Empty>
+    ) : (
+      <Empty title={`No allocation begins with ${prefix}`}>
+        <p>It may have been collected. The log of its job keeps its last lines.</p>
+      </Empty>
+    );
+  return <Page title={`Allocation ${prefix}`}>{!only && loaded(read, "the allocation", choices)}</Page>;
 }
 
 /** @param {{alloc: Allocation, task?: string}} props */
 function Actions({ alloc, task }) {
   const isRunning = runningTasks(alloc).some((name) => !task || name === task);
-  return html`<${ShellLink} alloc=${alloc} task=${task} />
-    ${isRunning && html`<${Action} onClick=${() => signal(alloc, task)}>Signal<//>`}
-    ${isRunning && isActive(alloc) && html`<${Action} onClick=${() => restart([alloc], task)}>Restart<//>`}
-    ${!task && isActive(alloc) && html`<${Action} kind="danger" onClick=${() => stop([alloc])}>Stop<//>`}
-    ${isUnreplaced(alloc) && html`<${Action} kind="primary" onClick=${() => replace(alloc)}>Replace now<//>`}`;
+  return (
+    <>
+      <ShellLink alloc={alloc} task={task} />
+      {isRunning && <Action onClick={() => signal(alloc, task)}>Signal</Action>}
+      {isRunning && isActive(alloc) && <Action onClick={() => restart([alloc], task)}>Restart</Action>}
+      {!task && isActive(alloc) && (
+        <Action kind="danger" onClick={() => stop([alloc])}>
+          Stop
+        </Action>
+      )}
+      {isUnreplaced(alloc) && (
+        <Action kind="primary" onClick={() => replace(alloc)}>
+          Replace now
+        </Action>
+      )}
+    </>
+  );
 }
 
 /** @param {{alloc: Allocation, parts: string[]}} props `parts` follow the ID in the address. */
@@ -58,36 +79,54 @@ function AllocationTabs({ alloc, parts }) {
   const here = (...rest) => allocationLink(alloc.ID, ...(task ? [task] : []), ...rest);
   // A task may be named like the tab.
   const log = !task && tasks.includes("logs") ? logsLink(jobOf(alloc), { alloc: short(alloc.ID) }) : here("logs");
+  /** @type {Link[]} */
   const crumbs = [
     ["Jobs", link(["jobs"])],
     [alloc.JobID, jobLink(jobOf(alloc))],
   ];
   if (task) crumbs.push([short(alloc.ID), allocationLink(alloc.ID)]);
   const content = () => {
-    if (!tab) return html`<${Overview} alloc=${alloc} task=${task} />`;
-    if (tab === "logs" && isCutOff.value) return html`<${LocalLog} id=${alloc.ID} tasks=${task ? [task] : tasks} />`;
-    if (tab === "logs") return html`<${LogView} job=${jobOf(alloc)} alloc=${alloc.ID} task=${task} tasks=${tasks} />`;
-    if (tab === "fs") return html`<${Files} alloc=${alloc} task=${task} parts=${file} linkTo=${here} />`;
-    return html`<${Empty} title="This allocation has no ${task ? "page" : "task"} ${tab}"><p>Its tasks: ${tasks.join(", ")}.</p><//>`;
+    if (!tab) return <Overview alloc={alloc} task={task} />;
+    if (tab === "logs" && isCutOff.value) return <LocalLog id={alloc.ID} tasks={task ? [task] : tasks} />;
+    if (tab === "logs") return <LogView job={jobOf(alloc)} alloc={alloc.ID} task={task} tasks={tasks} />;
+    if (tab === "fs") return <Files alloc={alloc} task={task} parts={file} linkTo={here} />;
+    return (
+      <Empty title={`This allocation has no ${task ? "page" : "task"} ${tab}`}>
+        <p>Its tasks: {tasks.join(", ")}.</p>
+      </Empty>
+    );
   };
-  return html`<${Page}
-    title=${task ? `Task ${task}` : `Allocation ${short(alloc.ID)}`}
-    state=${task && alloc.ClientStatus !== "lost" ? taskStateOf(alloc.TaskStates?.[task]) : stateOf(alloc)}
-    crumbs=${crumbs}
-    actions=${html`${tab !== "logs" && html`<a class="button" data-key="l" href=${log}>Log</a>`}<${Actions} alloc=${alloc} task=${task} />`}
-    tabs=${[
-      ["Overview", here()],
-      ["Log", log],
-      ["Files", here("fs")],
-    ]}
-  >${content()}<//>`;
+  return (
+    <Page
+      title={task ? `Task ${task}` : `Allocation ${short(alloc.ID)}`}
+      state={task && alloc.ClientStatus !== "lost" ? taskStateOf(alloc.TaskStates?.[task]) : stateOf(alloc)}
+      crumbs={crumbs}
+      actions={
+        <>
+          {tab !== "logs" && (
+            <a class="button" data-key="l" href={log}>
+              Log
+            </a>
+          )}
+          <Actions alloc={alloc} task={task} />
+        </>
+      }
+      tabs={[
+        ["Overview", here()],
+        ["Log", log],
+        ["Files", here("fs")],
+      ]}
+    >
+      {content()}
+    </Page>
+  );
 }
 
 /** @param {{id: string, rest: string}} props */
 export default function AllocationPage({ id, rest }) {
   const [isPrefix, parts] = [id.length < ID_LENGTH, rest.split("/").filter(Boolean)];
   const read = useRead(isPrefix ? null : path("/allocation/{alloc_id}", id), { watch: [`Allocation:${id}`] });
-  if (isPrefix) return html`<${Finder} prefix=${id} parts=${parts} />`;
-  if (read.data) return html`<${AllocationTabs} alloc=${read.data} parts=${parts} />`;
-  return html`<${Page} title="Allocation ${short(id)}">${loaded(read, "the allocation", () => null)}<//>`;
+  if (isPrefix) return <Finder prefix={id} parts={parts} />;
+  if (read.data) return <AllocationTabs alloc={read.data} parts={parts} />;
+  return <Page title={`Allocation ${short(id)}`}>{loaded(read, "the allocation", () => null)}</Page>;
 }

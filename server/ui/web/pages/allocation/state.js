@@ -88,10 +88,9 @@ export const inPlainWords = (text) =>
 export function eventMessage({ Type, DisplayMessage, Details, ExitCode, Signal }) {
   if (Type === "Started") return "Started";
   if (Type !== "Terminated") return inPlainWords(DisplayMessage || Type);
-  if (Details.oom_killed === "true") return "OOM killed: it used all its memory";
-  const message = Details.exit_message && JSON.stringify(Details.exit_message);
-  if (ExitCode === -1 && !Signal)
-    return `Ended without an exit code${message ? `: ${message}` : ""}`;
+  if (Details?.oom_killed === "true") return "OOM killed: it used all its memory";
+  const message = Details?.exit_message && JSON.stringify(Details.exit_message);
+  if (ExitCode === -1 && !Signal) return `Ended without an exit code${message ? `: ${message}` : ""}`;
   return `${Signal ? `Ended by signal ${Signal}` : `Exited with code ${ExitCode}`}${message ? `: ${message}` : ""}`;
 }
 

@@ -3,7 +3,6 @@ import { jobLink } from "../../core/address.js";
 import { count } from "../../core/format.js";
 import { FilterLine, Table } from "../../core/list.js";
 import { Notice, Section, State } from "../../core/parts.js";
-import { html } from "../../lib/core.js";
 import { isSearched, pageOf } from "../cluster/parts.js";
 import { statusInApp } from "../sources/parts.js";
 
@@ -13,20 +12,29 @@ import { statusInApp } from "../sources/parts.js";
 /** @param {{title: string, error: string, losses: string[]}} props A question about data has a title of its own. */
 export function AppError({ title, error, losses }) {
   const heading = losses.length > 0 ? "The revision waits for a confirmation" : title;
-  return html`<${Notice} tone="bad" title=${heading}><p class="job-text mono">${error}</p><//>`;
+  return (
+    <Notice tone="bad" title={heading}>
+      <p class="job-text mono">{error}</p>
+    </Notice>
+  );
 }
 
 /** @param {{losses: string[]}} props */
 export function DataLosses({ losses }) {
-  return losses.map((line) => html`<p class="job-text">${line}</p>`);
+  return losses.map((line) => <p class="job-text">{line}</p>);
 }
 
 /** @param {{warnings: string[]}} props */
 export function AppWarnings({ warnings }) {
   if (!warnings.length) return null;
-  return html`<details><summary>${count(warnings.length, "warning")}</summary>
-    ${warnings.map((text) => html`<p class="job-text mono">${text}</p>`)}
-  </details>`;
+  return (
+    <details>
+      <summary>{count(warnings.length, "warning")}</summary>
+      {warnings.map((text) => (
+        <p class="job-text mono">{text}</p>
+      ))}
+    </details>
+  );
 }
 
 /** @param {{ID: string, Namespace: string}} job */
@@ -34,8 +42,8 @@ export const keyOfJob = (job) => `${job.ID}@${job.Namespace}`;
 
 /** @type {Column<AppJob | SourceJob>[]} */
 export const JOB_COLUMNS = [
-  { title: "Job", cell: (it) => html`<a href=${jobLink(it)}>${it.ID}</a>` },
-  { title: "Status", cell: (it) => html`<${State} of=${statusInApp(it)} />` },
+  { title: "Job", cell: (it) => <a href={jobLink(it)}>{it.ID}</a> },
+  { title: "Status", cell: (it) => <State of={statusInApp(it)} /> },
   { title: "File", kind: "minor", cell: (it) => it.File },
   { title: "Reason", kind: "wide wrap", cell: (it) => it.Reason },
 ];
@@ -47,8 +55,13 @@ export const JOB_COLUMNS = [
 export function JobsOfApp({ jobs, columns }) {
   const found = jobs.filter((it) => isSearched(`${it.ID} ${statusInApp(it)} ${it.File}`));
   const [rows, pager] = pageOf(found, "jobs");
-  return html`<${FilterLine} label="Filter jobs" />
-    ${rows.length > 0 && html`<${Table} label="Jobs" columns=${columns} rows=${rows} rowKey=${keyOfJob} />`}${pager}`;
+  return (
+    <>
+      <FilterLine label="Filter jobs" />
+      {rows.length > 0 && <Table label="Jobs" columns={columns} rows={rows} rowKey={keyOfJob} />}
+      {pager}
+    </>
+  );
 }
 
 /** @param {{Name: string, Namespace: string}} service */
@@ -57,7 +70,7 @@ export const keyOfService = (service) => `${service.Name}@${service.Namespace}`;
 /** @type {Column<AppService>[]} */
 const SERVICE_COLUMNS = [
   { title: "Service", cell: (it) => it.Name },
-  { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
+  { title: "Status", cell: (it) => <State of={it.Status} /> },
   { title: "File", kind: "minor", cell: (it) => it.File },
   { title: "Reason", kind: "wide wrap", cell: (it) => it.Reason },
 ];
@@ -65,7 +78,9 @@ const SERVICE_COLUMNS = [
 /** @param {{services: AppService[]}} props */
 export function ServicesOfApp({ services }) {
   if (!services.length) return null;
-  return html`<${Section} title="Services">
-    <${Table} label="Services" columns=${SERVICE_COLUMNS} rows=${services} rowKey=${keyOfService} />
-  <//>`;
+  return (
+    <Section title="Services">
+      <Table label="Services" columns={SERVICE_COLUMNS} rows={services} rowKey={keyOfService} />
+    </Section>
+  );
 }

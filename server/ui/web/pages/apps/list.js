@@ -3,7 +3,6 @@ import { link, namespace } from "../../core/address.js";
 import { List, Table, wordsIn } from "../../core/list.js";
 import { Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { NoJobs } from "../jobs.js";
 import { EVERY_MS, healthyJobs, WATCHED } from "../sources/parts.js";
 import { appLink, SubjectAndAuthor } from "./parts.js";
@@ -17,19 +16,30 @@ const keyOf = (app) => `${app.Kind} ${app.Name}@${app.Namespace}`;
 
 /** @param {App} app */
 function revision({ Revision }) {
-  if (!Revision) return html`<span class="muted">–</span>`;
-  return html`<span class="one-line" title=${Revision.Subject}><${SubjectAndAuthor} revision=${Revision} /></span>`;
+  if (!Revision) return <span class="muted">–</span>;
+  return (
+    <span class="one-line" title={Revision.Subject}>
+      <SubjectAndAuthor revision={Revision} />
+    </span>
+  );
 }
 
 /** @type {import("../../core/list.js").Column<App>[]} */
 const COLUMNS = [
-  { title: "Name", cell: (app) => html`<div class="long-name"><a href=${appLink(app)}>${app.Name}</a></div>` },
+  {
+    title: "Name",
+    cell: (app) => (
+      <div class="long-name">
+        <a href={appLink(app)}>{app.Name}</a>
+      </div>
+    ),
+  },
   { title: "Kind", cell: (app) => app.Kind },
   { title: "Namespace", cell: (app) => app.Namespace },
-  { title: "Status", cell: (app) => html`<${State} of=${app.Status} />` },
+  { title: "Status", cell: (app) => <State of={app.Status} /> },
   { title: "Healthy jobs", kind: "number", cell: (app) => healthyJobs(app.Jobs) },
   { title: "Revision", kind: "wide wrap", cell: revision },
-  { title: "Changed", kind: "minor", cell: (app) => html`<${Time} at=${app.Revision?.Time} />` },
+  { title: "Changed", kind: "minor", cell: (app) => <Time at={app.Revision?.Time} /> },
 ];
 
 /** @type {import("../../core/list.js").TableProps<App>} */
@@ -43,18 +53,30 @@ export function FirstApplications() {
   });
   if (!data?.length) return null;
   const hasMore = headers?.get("X-Nomad-NextToken");
-  const all = html`<a href=${link(["applications"])}>The first ${OVERVIEW_ROWS} by name. Show all</a>`;
-  return html`<${Section} title="Applications" aside=${hasMore && all}>
-    <${Table} ...${TABLE} label="First applications" rows=${data} />
-  <//>`;
+  const all = <a href={link(["applications"])}>The first {OVERVIEW_ROWS} by name. Show all</a>;
+  return (
+    <Section title="Applications" aside={hasMore && all}>
+      <Table {...TABLE} label="First applications" rows={data} />
+    </Section>
+  );
 }
 
 /** @param {string} text */
 const search = (text) => ({ filter: wordsIn(text, ["Name", "Kind", "Namespace", "Status"]) });
 
 export default function Applications() {
-  return html`<${Page} title="Applications">
-    <${List} ...${TABLE} route="/apps" params=${{ namespace: namespace() }} watch=${WATCHED} every=${EVERY_MS}
-      search=${search} hint="Filter by name, kind or status: shop failed" empty=${html`<${NoJobs} />`} />
-  <//>`;
+  return (
+    <Page title="Applications">
+      <List
+        {...TABLE}
+        route="/apps"
+        params={{ namespace: namespace() }}
+        watch={WATCHED}
+        every={EVERY_MS}
+        search={search}
+        hint="Filter by name, kind or status: shop failed"
+        empty={<NoJobs />}
+      />
+    </Page>
+  );
 }

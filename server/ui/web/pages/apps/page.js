@@ -4,12 +4,12 @@ import { path } from "../../core/api.js";
 import { Table } from "../../core/list.js";
 import { Action, Empty, loaded, Page, Section, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "../sources/parts.js";
 import { AppError, AppWarnings, JOB_COLUMNS, JobsOfApp, ServicesOfApp } from "./details.js";
 import { APP_NOUNS, SubjectAndAuthor } from "./parts.js";
 import { revertApp } from "./revert.js";
 
+/** @import {Link} from "../../core/parts.js" */
 /** @import {App, AppData, AppRevision} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
@@ -21,24 +21,24 @@ function writer(app, mount) {
   // A mount names no namespace, and the jobs of a source can be in several.
   const [job, ...namesakes] = app.Jobs.filter((it) => it.ID === mount.Job);
   if (!job || namesakes.length > 0) return mount.Job;
-  return html`<a href=${jobLink(job)}>${job.ID}</a>`;
+  return <a href={jobLink(job)}>{job.ID}</a>;
 }
 
 /** @param {{app: App}} props */
 function Data({ app }) {
   // The list is also empty for a token that may not read all of the jobs.
-  if (!app.Data.length) return html`<p class="muted">No volumes or paths to show.</p>`;
+  if (!app.Data.length) return <p class="muted">No volumes or paths to show.</p>;
   /** @type {Column<AppData>[]} */
   const columns = [
     { title: "Job", cell: (it) => writer(app, it) },
     { title: "Task", cell: (it) => it.Task },
-    { title: "Mounted at", cell: (it) => html`<div class="long-name mono">${it.Destination}</div>` },
+    { title: "Mounted at", cell: (it) => <div class="long-name mono">{it.Destination}</div> },
     { title: "Type", cell: (it) => STORE_NOUNS[it.Type] ?? it.Type },
     { title: "Stored in", kind: "wide wrap", cell: (it) => it.Source },
   ];
   // Tasks of the same name in two groups give equal rows.
   const rowKey = (/** @type {AppData} */ mount) => String(app.Data.indexOf(mount));
-  return html`<${Table} label="Mounts" columns=${columns} rows=${app.Data} rowKey=${rowKey} />`;
+  return <Table label="Mounts" columns={columns} rows={app.Data} rowKey={rowKey} />;
 }
 
 /** @type {(app: App) => Column<AppRevision>[]} */
@@ -47,18 +47,28 @@ function revisionColumns(app) {
   const isCurrent = (revision) => revision.Number === app.Revision?.Number;
   /** @type {Column<AppRevision>[]} */
   const columns = [
-    { title: "Revision", cell: (it) => html`${it.Number} ${isCurrent(it) && html`<span class="tag">current</span>`}` },
-    { title: "Subject", kind: "wide wrap", cell: (it) => html`<${SubjectAndAuthor} revision=${it} />` },
-    { title: "Accepted", cell: (it) => html`<${Time} at=${it.Time} />` },
+    {
+      title: "Revision",
+      cell: (it) => (
+        <>
+          {it.Number} {isCurrent(it) && <span class="tag">current</span>}
+        </>
+      ),
+    },
+    { title: "Subject", kind: "wide wrap", cell: (it) => <SubjectAndAuthor revision={it} /> },
+    { title: "Accepted", cell: (it) => <Time at={it.Time} /> },
   ];
-  if (app.Kind === "git") columns.push({ title: "Commit", cell: (it) => html`<${Commit} id=${it.Commit} />` });
+  if (app.Kind === "git") columns.push({ title: "Commit", cell: (it) => <Commit id={it.Commit} /> });
   if (app.Kind === "compose" || app.Kind === "pack") {
     columns.push({
       title: "Actions",
       kind: "actions",
       cell: (it) =>
-        !isCurrent(it) &&
-        html`<${Action} small label="Revert to revision ${it.Number}" onClick=${() => revertApp(app, it)}>Revert<//>`,
+        !isCurrent(it) && (
+          <Action small label={`Revert to revision ${it.Number}`} onClick={() => revertApp(app, it)}>
+            Revert
+          </Action>
+        ),
     });
   }
   return columns;
@@ -72,8 +82,8 @@ function Revisions({ app }) {
   const read = useRead(path("/app/{name}/revisions", app.Name), readOptions(app.Namespace, app.Kind));
   const rowKey = (/** @type {AppRevision} */ revision) => String(revision.Number);
   return loaded(read, "the revisions", (revisions) => {
-    if (!revisions?.length) return html`<${Empty} title="No revision is recorded yet" />`;
-    return html`<${Table} label="Kept revisions" columns=${revisionColumns(app)} rows=${revisions} rowKey=${rowKey} />`;
+    if (!revisions?.length) return <Empty title="No revision is recorded yet" />;
+    return <Table label="Kept revisions" columns={revisionColumns(app)} rows={revisions} rowKey={rowKey} />;
   });
 }
 
@@ -82,21 +92,42 @@ export default function ApplicationPage({ kind, app: name }) {
   const key = splitNamespace(name);
   const read = useRead(path("/app/{name}", key.ID), readOptions(key.Namespace, kind));
   const app = read.data;
+  /** @type {Link[]} */
   const crumbs = [["Applications", link(["applications"])]];
-  if (!app) return html`<${Page} title=${key.ID} crumbs=${crumbs}>${loaded(read, "the application", () => null)}<//>`;
+  if (!app)
+    return (
+      <Page title={key.ID} crumbs={crumbs}>
+        {loaded(read, "the application", () => null)}
+      </Page>
+    );
 
-  const source = app.Kind === "git" && html`<a class="button" href=${sourceLink(app)}>Open the source</a>`;
-  return html`<${Page} title=${app.Name} state=${app.Status} crumbs=${crumbs} actions=${source}
-    note="${APP_NOUNS[app.Kind]} in ${app.Namespace}">
-    ${app.Error && html`<${AppError} title="The application cannot go on" error=${app.Error} losses=${app.DataLosses} />`}
-    <${Section} title="Jobs">
-      <div class="stack">
-        ${app.Jobs.length ? html`<${JobsOfApp} jobs=${app.Jobs} columns=${JOB_COLUMNS} />` : html`<${Empty} title="No jobs" />`}
-        <${AppWarnings} warnings=${app.Warnings} />
-      </div>
-    <//>
-    <${ServicesOfApp} services=${app.Services} />
-    <${Section} title="Data"><${Data} app=${app} /><//>
-    <${Section} title="Revisions"><${Revisions} app=${app} /><//>
-  <//>`;
+  const source = app.Kind === "git" && (
+    <a class="button" href={sourceLink(app)}>
+      Open the source
+    </a>
+  );
+  return (
+    <Page
+      title={app.Name}
+      state={app.Status}
+      crumbs={crumbs}
+      actions={source}
+      note={`${APP_NOUNS[app.Kind]} in ${app.Namespace}`}
+    >
+      {app.Error && <AppError title="The application cannot go on" error={app.Error} losses={app.DataLosses} />}
+      <Section title="Jobs">
+        <div class="stack">
+          {app.Jobs.length ? <JobsOfApp jobs={app.Jobs} columns={JOB_COLUMNS} /> : <Empty title="No jobs" />}
+          <AppWarnings warnings={app.Warnings} />
+        </div>
+      </Section>
+      <ServicesOfApp services={app.Services} />
+      <Section title="Data">
+        <Data app={app} />
+      </Section>
+      <Section title="Revisions">
+        <Revisions app={app} />
+      </Section>
+    </Page>
+  );
 }

@@ -2,7 +2,6 @@
 import { jobLink, link } from "../../core/address.js";
 import { quote } from "../../core/api.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 
 /** @import {App, AppKind, AppRevision, Job} from "../../core/api_types.js" */
 
@@ -17,8 +16,12 @@ export function appLink({ Kind, Name, Namespace }) {
 
 /** @param {{revision: AppRevision}} props Without access control, a version of a plain job has neither. */
 export function SubjectAndAuthor({ revision: { Subject, Author } }) {
-  if (!Subject && !Author) return html`<span class="muted">–</span>`;
-  return html`${Subject} ${Author && html`<span class="muted">by ${Author}</span>`}`;
+  if (!Subject && !Author) return <span class="muted">–</span>;
+  return (
+    <>
+      {Subject} {Author && <span class="muted">by {Author}</span>}
+    </>
+  );
 }
 
 /** The keys of a job's `meta` by which `orch compose` and `orch pack` mark it. */
@@ -34,5 +37,10 @@ export function PartOfApp({ job }) {
   });
   const app = data?.[0];
   if (!app) return null;
-  return html` · part of the ${APP_NOUNS[app.Kind]} <a href=${appLink(app)}>${app.Name}</a>`;
+  return (
+    <>
+      {" "}
+      · part of the {APP_NOUNS[app.Kind]} <a href={appLink(app)}>{app.Name}</a>
+    </>
+  );
 }

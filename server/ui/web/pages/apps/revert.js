@@ -1,7 +1,6 @@
 // The dialogs that revert a Compose project or a pack deployment.
 import { path, put } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
-import { html } from "../../lib/core.js";
 import { DataLosses } from "./details.js";
 import { SubjectAndAuthor } from "./parts.js";
 
@@ -33,8 +32,12 @@ async function sendRevert(app, target, { isConfirmed }) {
 function confirmWithoutData(app, target, losses) {
   ask({
     title: `Revert ${app.Name} without its data?`,
-    body: html`<${DataLosses} losses=${losses} />
-      <p>Nothing has changed yet. If you go on, the data stays where it is, and is not deleted.</p>`,
+    body: (
+      <>
+        <DataLosses losses={losses} />
+        <p>Nothing has changed yet. If you go on, the data stays where it is, and is not deleted.</p>
+      </>
+    ),
     action: "Revert without the data",
     danger: true,
     run: () => sendRevert(app, target, { isConfirmed: true }),
@@ -45,8 +48,17 @@ function confirmWithoutData(app, target, losses) {
 export function revertApp(app, target) {
   ask({
     title: `Revert ${app.Name} to revision ${target.Number}?`,
-    body: html`<p class="job-text"><${SubjectAndAuthor} revision=${target} /></p>
-      <p>This makes a new revision with the jobs of revision ${target.Number}, and stops the jobs that it lacks. Variables and the contents of volumes are not reverted.</p>`,
+    body: (
+      <>
+        <p class="job-text">
+          <SubjectAndAuthor revision={target} />
+        </p>
+        <p>
+          This makes a new revision with the jobs of revision {target.Number}, and stops the jobs that it lacks.
+          Variables and the contents of volumes are not reverted.
+        </p>
+      </>
+    ),
     action: "Revert",
     run: async () => {
       const { DataLosses: losses } = await request(app, target, { DryRun: true });

@@ -4,7 +4,7 @@ import { request } from "../../core/api.js";
 import { FilterLine } from "../../core/list.js";
 import { Failure, State } from "../../core/parts.js";
 import { token } from "../../core/session.js";
-import { html, useEffect, useState } from "../../lib/core.js";
+import { useEffect, useState } from "../../lib/core.js";
 import { isSearched } from "./parts.js";
 
 /** @typedef {{number: number, text: string}} Line */
@@ -67,20 +67,42 @@ export function AgentLog({ target }) {
     return () => (ended.abort(), setStatus({}));
   }, [level, isPaused, isHidden, token.value]);
 
-  return html`<${FilterLine} label="Filter the log">
-      <select aria-label="Level" value=${level}
-        onChange=${(/** @type {{target: HTMLSelectElement}} */ event) => setParams({ level: event.target.value })}>
-        ${LEVELS.map((it) => html`<option>${it}</option>`)}
-      </select>
-      <button type="button" class="button" onClick=${() => setPaused(!isPaused)}>${isPaused ? "Resume" : "Pause"}</button>
-      <${State} of=${isPaused ? "paused" : status.isOpen ? "following" : "connecting"} tone=${status.isOpen ? "good" : "idle"} />
-    <//>
-    ${status.error && html`<${Failure} error=${status.error} what="the agent's log" />`}
-    ${
-      lines.length > 0 &&
-      html`<div class="agent-log card" role="log" aria-live="off" aria-label="Log of the agent" tabindex="0">
-      <pre>${lines.filter((it) => isSearched(it.text)).map((it) => html`<span key=${it.number} class=${toneOfLine(it.text)}>${it.text}</span>`)}</pre>
-    </div>
-    <p class="muted">The agent sends new lines only, and none while the log is paused or this tab is hidden. The last 2,000 stay here.</p>`
-    }`;
+  return (
+    <>
+      <FilterLine label="Filter the log">
+        <select aria-label="Level" value={level} onChange={(event) => setParams({ level: event.currentTarget.value })}>
+          {LEVELS.map((it) => (
+            <option>{it}</option>
+          ))}
+        </select>
+        <button type="button" class="button" onClick={() => setPaused(!isPaused)}>
+          {isPaused ? "Resume" : "Pause"}
+        </button>
+        <State
+          of={isPaused ? "paused" : status.isOpen ? "following" : "connecting"}
+          tone={status.isOpen ? "good" : "idle"}
+        />
+      </FilterLine>
+      {status.error && <Failure error={status.error} what="the agent's log" />}
+      {lines.length > 0 && (
+        <>
+          <div class="agent-log card" role="log" aria-live="off" aria-label="Log of the agent" tabindex={0}>
+            <pre>
+              {lines
+                .filter((it) => isSearched(it.text))
+                .map((it) => (
+                  <span key={it.number} class={toneOfLine(it.text)}>
+                    {it.text}
+                  </span>
+                ))}
+            </pre>
+          </div>
+          <p class="muted">
+            The agent sends new lines only, and none while the log is paused or this tab is hidden. The last 2,000 stay
+            here.
+          </p>
+        </>
+      )}
+    </>
+  );
 }

@@ -4,39 +4,49 @@ import { bytes, number } from "../../core/format.js";
 import { FilterLine, searchText, Table } from "../../core/list.js";
 import { Bar, Empty } from "../../core/parts.js";
 import { token } from "../../core/session.js";
-import { html, useEffect, useId, useState } from "../../lib/core.js";
+import { useEffect, useId, useState } from "../../lib/core.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {AgentMembers} from "../../core/api_types.js" */
 /** @import {Read} from "../../core/read.js" */
 
-export const none = html`<span class="muted">–</span>`;
+export const none = <span class="muted">–</span>;
 
 /** @param {string} name The default namespace gets no tag. */
-export const namespaceTag = (name) => name !== "default" && html`<span class="tag">${name}</span>`;
+export const namespaceTag = (name) => name !== "default" && <span class="tag">{name}</span>;
 
 /** @param {{JobID: string, Namespace: string}} owned */
-export const jobAnchor = ({ JobID, Namespace }) => html`<a href=${jobLink({ ID: JobID, Namespace })}>${JobID}</a>`;
+export const jobAnchor = ({ JobID, Namespace }) => <a href={jobLink({ ID: JobID, Namespace })}>{JobID}</a>;
 
 /** @param {string[] | null | undefined} texts */
 export const tags = (texts) =>
-  !!texts?.length &&
-  html`<span class="tag-list" title=${texts.join(", ")}>${texts.map((text) => html`<span class="tag">${text}</span>`)}</span>`;
+  !!texts?.length && (
+    <span class="tag-list" title={texts.join(", ")}>
+      {texts.map((text) => (
+        <span class="tag">{text}</span>
+      ))}
+    </span>
+  );
 
 /**
  * A labelled control: a `select` of `options`, a `textarea` if it has `rows`, else an `input`.
- * @param {{label: string, hint?: string, options?: string[][], [attribute: string]: unknown}} props An option is a value and its text.
+ * @param {{label: string, hint?: string, options?: string[][], rows?: number} & import("preact").InputHTMLAttributes} props
+ *   An option is a value and its text.
  */
 export function Field({ label, hint, options, ...attributes }) {
   const id = useId();
-  const tag = options ? "select" : attributes.rows ? "textarea" : "input";
-  return html`<div class="field">
-    <label for=${id}>${label}</label>
-    <${tag} id=${id} aria-describedby=${hint && `${id}-hint`} autocomplete="off" spellcheck=${false} ...${attributes}>
-      ${options?.map(([value, text]) => html`<option value=${value}>${text ?? value}</option>`)}
-    <//>
-    ${hint && html`<small id="${id}-hint">${hint}</small>`}
-  </div>`;
+  const Control = /** @type {"input"} */ (options ? "select" : attributes.rows ? "textarea" : "input");
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <Control id={id} aria-describedby={hint && `${id}-hint`} autocomplete="off" spellcheck={false} {...attributes}>
+        {options?.map(([value, text]) => (
+          <option value={value}>{text ?? value}</option>
+        ))}
+      </Control>
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
 }
 
 /** @type {(form: FormData, name: string) => string} */
@@ -90,15 +100,29 @@ export function pageOf(rows, what, size = 50) {
   const start = asked > 0 && asked < rows.length ? asked : 0;
   const end = Math.min(start + size, rows.length);
   /** @type {(text: string, key: string, to: number, isOff: boolean) => Children} */
-  const turn = (text, key, to, isOff) =>
-    html`<button type="button" class="button" data-key=${key} disabled=${isOff} onClick=${() => setParams({ nextToken: to || "" })}>${text}</button>`;
-  const pager = html`<nav class="row end" aria-label="Pages of ${what}">
-    <span class="muted">${number(start + 1)}–${number(end)} of ${number(rows.length)}</span>
-    ${turn("Previous", "[", Math.max(start - size, 0), !start)}${turn("Next", "]", end, end === rows.length)}
-  </nav>`;
+  const turn = (text, key, to, isOff) => (
+    <button
+      type="button"
+      class="button"
+      data-key={key}
+      disabled={isOff}
+      onClick={() => setParams({ nextToken: to || "" })}
+    >
+      {text}
+    </button>
+  );
+  const pager = (
+    <nav class="row end" aria-label={`Pages of ${what}`}>
+      <span class="muted">
+        {number(start + 1)}–{number(end)} of {number(rows.length)}
+      </span>
+      {turn("Previous", "[", Math.max(start - size, 0), !start)}
+      {turn("Next", "]", end, end === rows.length)}
+    </nav>
+  );
   return [
     rows.slice(start, end),
-    rows.length > size ? pager : !rows.length && html`<${Empty} title="The filter hides all ${what}" />`,
+    rows.length > size ? pager : !rows.length && <Empty title={`The filter hides all ${what}`} />,
   ];
 }
 
@@ -110,29 +134,32 @@ export function Pairs({ label, pairs, actions, tools }) {
   const rows = Object.entries(pairs ?? {}).filter((pair) => isSearched(pair.join(" ")));
   /** @type {import("../../core/list.js").Column<[string, string]>[]} */
   const columns = [
-    { title: "Name", cell: ([name]) => html`<code title=${name}>${name}</code>` },
+    { title: "Name", cell: ([name]) => <code title={name}>{name}</code> },
     { title: "Value", kind: "wide wrap", cell: ([, value]) => value },
   ];
   if (actions) columns.push({ title: "Actions", kind: "actions", cell: (pair) => actions(...pair) });
   const what = label.toLowerCase();
-  return html`<${FilterLine} label="Filter ${what}">${tools}<//>
-    ${
-      rows.length
-        ? html`<${Table} label=${label} columns=${columns} rows=${rows} rowKey=${(/** @type {string[]} */ pair) => pair[0]} />`
-        : html`<${Empty} title=${searchText() ? `The filter hides all ${what}` : `No ${what}`} />`
-    }`;
+  return (
+    <>
+      <FilterLine label={`Filter ${what}`}>{tools}</FilterLine>
+      {rows.length ? (
+        <Table label={label} columns={columns} rows={rows} rowKey={(/** @type {string[]} */ pair) => pair[0]} />
+      ) : (
+        <Empty title={searchText() ? `The filter hides all ${what}` : `No ${what}`} />
+      )}
+    </>
+  );
 }
 
 /** @param {{ID: string}} row */
 export const byId = (row) => row.ID;
 
 /** @param {{size: number, free: number}} props In bytes. */
-export const DiskBar = ({
-  size,
-  free,
-}) => html`<${Bar} value=${size - free} max=${size} tone=${free < 0.1 * size ? "warn" : undefined}>
-  <span title="of ${bytes(size)}">${bytes(free)} free</span>
-<//>`;
+export const DiskBar = ({ size, free }) => (
+  <Bar value={size - free} max={size} tone={free < 0.1 * size ? "warn" : undefined}>
+    <span title={`of ${bytes(size)}`}>{bytes(free)} free</span>
+  </Bar>
+);
 
 /** @param {AgentMembers | undefined} answer It also lists the servers of other regions. */
 export const serversOf = (answer) =>

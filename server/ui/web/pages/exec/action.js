@@ -1,7 +1,7 @@
 // Runs an action of a job in a terminal inside a dialog.
 import { count, short } from "../../core/format.js";
 import { Failure, State } from "../../core/parts.js";
-import { html, useEffect, useRef, useState } from "../../lib/core.js";
+import { useEffect, useRef, useState } from "../../lib/core.js";
 import { route } from "../job/api.js";
 import { runSocket } from "./session.js";
 import { openTerminal } from "./terminal.js";
@@ -11,7 +11,7 @@ import { openTerminal } from "./terminal.js";
 
 /** @param {{job: JobKey, action: JobAction, allocations: AllocListStub[]}} props It stops at the first allocation in which the action fails. */
 export function ActionOutput({ job, action, allocations }) {
-  const box = useRef(/** @type {HTMLElement | null} */ (null));
+  const box = useRef(/** @type {HTMLDivElement | null} */ (null));
   const [{ done, exitCode, error }, setProgress] = useState(
     /** @type {import("./session.js").Ending & {done: number}} */ ({ done: 0 }),
   );
@@ -37,12 +37,23 @@ export function ActionOutput({ job, action, allocations }) {
   const left = allocations.length - done;
   const [hasFailed, isRunning] = [!!(error || exitCode), left > 0];
   const state = error ? "disconnected" : hasFailed || !isRunning ? `exit code ${exitCode}` : "running";
-  return html`<div class="action-output shell card"><div class="shell-screen"><div ref=${box} /></div></div>
-    ${error && html`<${Failure} error=${error} />`}
-    <p class="row" role="status">
-      <${State} of=${state} tone=${hasFailed ? "bad" : isRunning ? "busy" : "good"} />
-      <span class="muted">
-        ${isRunning && (hasFailed ? `It was not run in ${count(left, "other allocation")}.` : "Closing this dialog ends the command.")}
-      </span>
-    </p>`;
+  return (
+    <>
+      <div class="action-output shell card">
+        <div class="shell-screen">
+          <div ref={box} />
+        </div>
+      </div>
+      {error && <Failure error={error} />}
+      <p class="row" role="status">
+        <State of={state} tone={hasFailed ? "bad" : isRunning ? "busy" : "good"} />
+        <span class="muted">
+          {isRunning &&
+            (hasFailed
+              ? `It was not run in ${count(left, "other allocation")}.`
+              : "Closing this dialog ends the command.")}
+        </span>
+      </p>
+    </>
+  );
 }

@@ -2,7 +2,7 @@
 import { allocationLink, preference } from "../../core/address.js";
 import { short } from "../../core/format.js";
 import { Failure, State } from "../../core/parts.js";
-import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
 import { runningTasks } from "../allocation/state.js";
 import { runCommand } from "./session.js";
 import { openTerminal } from "./terminal.js";
@@ -24,8 +24,8 @@ export function Pane({ first, allocs, onClose }) {
     /** @type {{state: string, exitCode?: number, error?: Error}} */ ({ state: "connecting" }),
   );
   const [terminal, setTerminal] = useState(/** @type {Terminal | null} */ (null));
-  const box = useRef(/** @type {HTMLElement | null} */ (null));
-  const field = useRef(/** @type {HTMLElement | null} */ (null));
+  const box = useRef(/** @type {HTMLDivElement | null} */ (null));
+  const field = useRef(/** @type {HTMLInputElement | null} */ (null));
 
   useLayoutEffect(() => {
     const { terminal, close } = openTerminal(/** @type {HTMLElement} */ (box.current), () => field.current?.focus());
@@ -70,9 +70,9 @@ export function Pane({ first, allocs, onClose }) {
   const current = allocs.find((it) => it.ID === target.alloc.ID);
   const choices = current ? allocs : [target.alloc, ...allocs];
   const tasks = [...new Set([...runningTasks(current ?? target.alloc), target.task])];
-  /** @param {{target: HTMLSelectElement}} event */
+  /** @param {{currentTarget: HTMLSelectElement}} event */
   const chooseAllocation = (event) => {
-    const alloc = choices[event.target.selectedIndex];
+    const alloc = choices[event.currentTarget.selectedIndex];
     setTarget({
       alloc,
       task: runningTasks(alloc).find((name) => name === target.task) ?? runningTasks(alloc)[0] ?? target.task,
@@ -84,30 +84,61 @@ export function Pane({ first, allocs, onClose }) {
     if (SHELL.test(command.trim())) lastShell.value = command.trim();
     setTarget({ ...target, command: command.trim() });
   };
-  const tone = { connected: "good", connecting: "busy" }[status.state];
-  return html`<div class="shell card" role="group" aria-label="Terminal in ${target.task} of ${short(target.alloc.ID)}">
-    <form class="row" onSubmit=${submit}>
-      <select aria-label="Allocation" value=${target.alloc.ID} onChange=${chooseAllocation}>
-        ${choices.map(
-          (it) => html`<option key=${it.ID} value=${it.ID}>
-          ${short(it.ID)} · ${it.Name.slice(it.JobID.length + 1)} · ${it.NodeName}
-        </option>`,
-        )}
-      </select>
-      <select aria-label="Task" value=${target.task}
-        onChange=${(/** @type {any} */ event) => setTarget({ alloc: target.alloc, task: event.target.value })}>
-        ${tasks.map((name) => html`<option key=${name} value=${name}>${name}</option>`)}
-      </select>
-      <input ref=${field} class="mono" aria-label="Command" autocomplete="off" autocapitalize="off" spellcheck=${false} value=${command}
-        onInput=${(/** @type {any} */ event) => setCommand(event.target.value)} />
-      <button class="button">Run</button>
-      <div class="row">
-        <span role="status"><${State} of=${status.state === "ended" ? `exit code ${status.exitCode}` : status.state} tone=${tone} /></span>
-        <a class="button small" href=${allocationLink(target.alloc.ID, target.task)} target="_blank">Task</a>
-        ${onClose && html`<button type="button" class="button small" onClick=${onClose}>Close</button>`}
+  const tone = status.state === "connected" ? "good" : status.state === "connecting" ? "busy" : undefined;
+  return (
+    <div class="shell card" role="group" aria-label={`Terminal in ${target.task} of ${short(target.alloc.ID)}`}>
+      <form class="row" onSubmit={submit}>
+        <select aria-label="Allocation" value={target.alloc.ID} onChange={chooseAllocation}>
+          {choices.map((it) => (
+            <option key={it.ID} value={it.ID}>
+              {short(it.ID)} · {it.Name.slice(it.JobID.length + 1)} · {it.NodeName}
+            </option>
+          ))}
+        </select>
+        <select
+          aria-label="Task"
+          value={target.task}
+          onChange={(event) => setTarget({ alloc: target.alloc, task: event.currentTarget.value })}
+        >
+          {tasks.map((name) => (
+            <option key={name} value={name}>
+              {name}
+            </option>
+          ))}
+        </select>
+        <input
+          ref={field}
+          class="mono"
+          aria-label="Command"
+          autocomplete="off"
+          autocapitalize="off"
+          spellcheck={false}
+          value={command}
+          onInput={(event) => setCommand(event.currentTarget.value)}
+        />
+        <button class="button">Run</button>
+        <div class="row">
+          <span role="status">
+            <State of={status.state === "ended" ? `exit code ${status.exitCode}` : status.state} tone={tone} />
+          </span>
+          <a class="button small" href={allocationLink(target.alloc.ID, target.task)} target="_blank">
+            Task
+          </a>
+          {onClose && (
+            <button type="button" class="button small" onClick={onClose}>
+              Close
+            </button>
+          )}
+        </div>
+      </form>
+      {status.error && (
+        <div class="padded">
+          <Failure error={status.error} />
+        </div>
+      )}
+      <div class="shell-screen">
+        <div ref={box} />
       </div>
-    </form>
-    ${status.error && html`<div class="padded"><${Failure} error=${status.error} /></div>`}
-    <div class="shell-screen"><div ref=${box} /></div>
-  </div>`;
+    </div>
+  );
 }

@@ -4,10 +4,11 @@ import { get, json, path, put, remove, request } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { count, short } from "../../core/format.js";
 import { Bar, Command, Failure, Notice } from "../../core/parts.js";
-import { html, signal, useEffect, useState } from "../../lib/core.js";
+import { signal, useEffect, useState } from "../../lib/core.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
 /** @import {AllocListStub, Body, Deployment, FilledPath, Job, JobPlanResponse,  TaskGroup} from "../../core/api_types.js" */
 /** @import {Question} from "../../core/dialog.js" */
@@ -26,9 +27,9 @@ const named = ([job, ...more]) =>
     : job.Namespace === "default"
       ? job.ID
       : `${job.ID} in ${job.Namespace}`;
-/** @type {(jobs: JobKey[]) => unknown} */
+/** @type {(jobs: JobKey[]) => Children} */
 const listed = (jobs) =>
-  jobs.length > 1 && html`<p class="muted">${jobs.map((it) => `${it.ID}@${it.Namespace}`).join(", ")}</p>`;
+  jobs.length > 1 && <p class="muted">{jobs.map((it) => `${it.ID}@${it.Namespace}`).join(", ")}</p>;
 
 /**
  * Asks a question about the allocations of `jobs`. Of a large job, only the first are read.
@@ -57,7 +58,7 @@ async function askAbout(title, jobs, statuses, question) {
       isCut = true;
     }
   } catch (error) {
-    return ask({ title, body: html`<${Failure} error=${error} />` });
+    return ask({ title, body: <Failure error={error} /> });
   }
   const nodes = count(new Set(found.map(([, it]) => it.NodeID)).size, "node");
   const text = found.length
@@ -69,9 +70,20 @@ async function askAbout(title, jobs, statuses, question) {
 /** @param {JobKey[]} jobs */
 export const stop = (jobs) =>
   askAbout(`Stop ${named(jobs)}?`, jobs, "running|pending|unknown", (text) => ({
-    body: html`<p>${text ? `This stops ${text}.` : "No allocation runs now. If the job has launched or dispatched runs, those go on."}</p>
-      <p>A stopped job keeps its versions, and can be started again.</p>${listed(jobs)}
-      ${jobs.slice(0, MAX_NAMED).map((job) => html`<${OwnedByGit} job=${job} />`)}`,
+    body: (
+      <>
+        <p>
+          {text
+            ? `This stops ${text}.`
+            : "No allocation runs now. If the job has launched or dispatched runs, those go on."}
+        </p>
+        <p>A stopped job keeps its versions, and can be started again.</p>
+        {listed(jobs)}
+        {jobs.slice(0, MAX_NAMED).map((job) => (
+          <OwnedByGit job={job} />
+        ))}
+      </>
+    ),
     action: "Stop",
     danger: true,
     run: async () => {
@@ -89,7 +101,12 @@ export const stop = (jobs) =>
 /** @param {JobKey} job */
 export const purge = (job) =>
   askAbout(`Purge ${named([job])}?`, [job], "running|pending|unknown", (text) => ({
-    body: html`<p>This ${text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p><${OwnedByGit} job=${job} />`,
+    body: (
+      <>
+        <p>This {text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p>
+        <OwnedByGit job={job} />
+      </>
+    ),
     action: "Purge",
     danger: true,
     typeName: job.ID,
@@ -104,7 +121,12 @@ export const purge = (job) =>
 export const start = (job) =>
   ask({
     title: `Start ${job.ID}?`,
-    body: html`<p>This runs the job as it was when it was stopped: ${job.TaskGroups.map((it) => `${it.Count} × ${it.Name}`).join(", ")}.</p>`,
+    body: (
+      <p>
+        This runs the job as it was when it was stopped:{" "}
+        {job.TaskGroups.map((it) => `${it.Count} × ${it.Name}`).join(", ")}.
+      </p>
+    ),
     action: "Start",
     run: async () => {
       // The stored job, not its text: that would lose later scaling, and variables from the environment.
@@ -149,22 +171,41 @@ async function restartAllocation(job, id) {
 /** @param {JobKey[]} jobs */
 export const restart = (jobs) =>
   askAbout(`Restart ${named(jobs)}?`, jobs, "running", (text, found, isCut) => {
-    if (!text) return { body: html`<p>No allocation runs, so there is nothing to restart.</p>` };
+    if (!text) return { body: <p>No allocation runs, so there is nothing to restart.</p> };
     if (isCut) {
       const command = `orch job restart -batch-size=5% ${jobs.length === 1 ? `-namespace=${jobs[0]?.Namespace} ${named(jobs)}` : "JOB"}`;
       return {
-        body: html`<p>${text} are too many to restart one by one. Restart them in batches:</p><${Command} text=${command} />`,
+        body: (
+          <>
+            <p>{text} are too many to restart one by one. Restart them in batches:</p>
+            <Command text={command} />
+          </>
+        ),
       };
     }
     const current = signal("");
     let [next, restarted, isClosed] = [0, 0, false];
     const Progress = () => {
       useEffect(() => () => void (isClosed = true), []);
-      return html`<p role="status">${current.value && html`<${Bar} value=${next} max=${found.length}>${current.value}<//>`}</p>`;
+      return (
+        <p role="status">
+          {current.value && (
+            <Bar value={next} max={found.length}>
+              {current.value}
+            </Bar>
+          )}
+        </p>
+      );
     };
     return {
-      body: html`<p>This restarts the tasks of ${text}. Each allocation must run again before the next is restarted.</p>
-        <p>Keep this dialog open: closing it leaves the remaining allocations as they are.</p>${listed(jobs)}<${Progress} />`,
+      body: (
+        <>
+          <p>This restarts the tasks of {text}. Each allocation must run again before the next is restarted.</p>
+          <p>Keep this dialog open: closing it leaves the remaining allocations as they are.</p>
+          {listed(jobs)}
+          <Progress />
+        </>
+      ),
       action: "Restart",
       run: async () => {
         for (const [job, { ID, Name }] of found.slice(next)) {
@@ -180,11 +221,15 @@ export const restart = (jobs) =>
 
 /** @type {(title: string, text: string, action: string, send: () => Promise<unknown>, done: string, danger?: boolean) => void} */
 export const confirm = (title, text, action, send, done, danger) =>
-  ask({ title, body: html`<p>${text}</p>`, action, danger, run: () => send().then(() => done) });
+  ask({ title, body: <p>{text}</p>, action, danger, run: () => send().then(() => done) });
 
-/** @type {(label: string, attributes: object) => unknown} */
-const field = (label, attributes) =>
-  html`<label class="field"><span>${label}</span><input autocomplete="off" ...${attributes} /></label>`;
+/** @type {(label: string, attributes: object) => Children} */
+const field = (label, attributes) => (
+  <label class="field">
+    <span>{label}</span>
+    <input autocomplete="off" {...attributes} />
+  </label>
+);
 
 /** @type {(job: Job, group: string, more: number) => number} Allocations without a node after adding `more`; 0 if that is not known. */
 function useUnplaced(job, group, more) {
@@ -209,21 +254,32 @@ function useUnplaced(job, group, more) {
 function Count({ job, group: { Name, Count, Scaling } }) {
   const [more, setMore] = useState(0);
   const isPerNode = job.Type.startsWith("sys");
-  const onInput = (/** @type {{target: HTMLInputElement}} */ { target }) =>
+  const onInput = (/** @type {{currentTarget: HTMLInputElement}} */ { currentTarget: target }) =>
     setMore(target.validity.valid ? target.valueAsNumber - Count : 0);
   const unplaced = useUnplaced(job, Name, more);
   const limits = { min: Scaling?.Min ?? 0, max: isPerNode ? 1 : Scaling?.Max };
   const effect = `This ${more > 0 ? "adds" : "stops"} ${count(Math.abs(more), "allocation")}${isPerNode ? " on each node" : ""}.`;
-  return html`${field("Count", { name: "count", type: "number", required: true, defaultValue: Count, onInput, ...limits })}
-    <p role="status">The count is ${Count} now. ${more !== 0 && effect}</p>
-    ${unplaced > 0 && html`<${Notice} tone="warn" title="${count(unplaced, "allocation")} would wait for a node" />`}`;
+  return (
+    <>
+      {field("Count", { name: "count", type: "number", required: true, defaultValue: Count, onInput, ...limits })}
+      <p role="status">
+        The count is {Count} now. {more !== 0 && effect}
+      </p>
+      {unplaced > 0 && <Notice tone="warn" title={`${count(unplaced, "allocation")} would wait for a node`} />}
+    </>
+  );
 }
 
 /** @type {(job: Job, group: TaskGroup) => void} */
 export const scale = (job, group) =>
   ask({
     title: `Scale ${group.Name}`,
-    body: html`<${Count} job=${job} group=${group} />${!group.Scaling?.Enabled && html`<${OwnedByGit} job=${job} />`}`,
+    body: (
+      <>
+        <Count job={job} group={group} />
+        {!group.Scaling?.Enabled && <OwnedByGit job={job} />}
+      </>
+    ),
     action: "Scale",
     run: async (form) => {
       await putJob(job, "/scale", {
@@ -268,7 +324,7 @@ export function runNow(job) {
 export function dispatch(job) {
   const { MetaRequired, MetaOptional, Payload } = job.ParameterizedJob ?? {};
   const names = [...(MetaRequired ?? []), ...(MetaOptional ?? [])];
-  /** @type {(name: string) => unknown} */
+  /** @type {(name: string) => Children} */
   const meta = (name) => {
     const required = !!MetaRequired?.includes(name);
     return field(required ? name : `${name} (optional)`, {
@@ -280,11 +336,18 @@ export function dispatch(job) {
   const required = Payload === "required";
   ask({
     title: `Dispatch ${job.ID}`,
-    body: html`<p>This creates one run of the job.</p>${names.map(meta)}
-      ${
-        Payload !== "forbidden" &&
-        html`<label class="field"><span>Payload${!required && " (optional)"}</span><textarea name="payload" rows="5" required=${required} /></label>`
-      }`,
+    body: (
+      <>
+        <p>This creates one run of the job.</p>
+        {names.map(meta)}
+        {Payload !== "forbidden" && (
+          <label class="field">
+            <span>Payload{!required && " (optional)"}</span>
+            <textarea name="payload" rows={5} required={required} />
+          </label>
+        )}
+      </>
+    ),
     action: "Dispatch",
     run: async (form) => {
       const Meta = Object.fromEntries(
@@ -331,7 +394,7 @@ export function promote(it) {
 export const promoteLatest = (job) =>
   getJob(job, "/deployment")
     .then((deployment) => (deployment ? promote(deployment) : Promise.reject(new Error(`${job.ID} has no deployment`))))
-    .catch((error) => ask({ title: `Promote ${job.ID}?`, body: html`<${Failure} error=${error} />` }));
+    .catch((error) => ask({ title: `Promote ${job.ID}?`, body: <Failure error={error} /> }));
 
 /** @param {Deployment} it A paused deployment is resumed. */
 export function pause(it) {
@@ -356,11 +419,17 @@ export function fail(it) {
   confirm("Fail the deployment?", text, "Fail", deploymentRequest(it, "fail"), "The deployment was failed", true);
 }
 
-/** @type {(job: Job, to: Job, effect: unknown) => void} */
+/** @type {(job: Job, to: Job, effect: Children) => void} */
 export const revert = (job, to, effect) =>
   ask({
     title: `Revert ${job.ID} to version ${to.Version}?`,
-    body: html`<p>This makes a new version that equals version ${to.Version}.</p>${effect}<${OwnedByGit} job=${job} />`,
+    body: (
+      <>
+        <p>This makes a new version that equals version {to.Version}.</p>
+        {effect}
+        <OwnedByGit job={job} />
+      </>
+    ),
     action: "Revert",
     run: () =>
       putJob(job, "/revert", { JobVersion: to.Version, EnforcePriorVersion: job.Version }).then(
@@ -378,8 +447,13 @@ const tagRoute = (job, name) => path("/job/{job_versions_name}/tag", job.ID, "ve
 export const tag = (version, reload) =>
   ask({
     title: `Tag version ${version.Version}`,
-    body: html`<p>A version with a tag is kept, however many follow it.</p>
-      ${field("Name", { name: "name", required: true })}${field("Description (optional)", { name: "description" })}`,
+    body: (
+      <>
+        <p>A version with a tag is kept, however many follow it.</p>
+        {field("Name", { name: "name", required: true })}
+        {field("Description (optional)", { name: "description" })}
+      </>
+    ),
     action: "Tag",
     run: async (form) => {
       await put(

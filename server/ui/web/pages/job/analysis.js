@@ -4,7 +4,6 @@ import { latency, number, percentage } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Icon, Notice, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { useJob } from "./api.js";
 
 /** @import {Deployment, DeploymentState, GroupCurves, Job, VersionTraffic} from "../../core/api_types.js" */
@@ -37,23 +36,32 @@ export const Analyses = ({ deployment: { TaskGroups, Status, JobVersion } }) =>
   Object.entries(TaskGroups).map(
     ([name, rollout]) =>
       rollout.Analysis &&
-      rollout.DesiredCanaries > 0 &&
-      html`<${Section} key=${name} title="Canary analysis of ${name}, version ${JobVersion}">
-      <ol class="job-steps card padded">
-        ${rollout.Analysis.Steps.map((share, index) => {
-          const state = stateOf(Status, rollout, index);
-          const [tone, icon] = LOOKS[state];
-          return html`<li class=${tone} aria-current=${/running|paused/.test(state) ? "step" : undefined}>
-            <span class="state"><${Icon} name=${icon} />Step ${index + 1}: ${state}</span>
-            <span><strong>${share} %</strong> <span class="muted">of the requests</span></span>
-          </li>`;
-        })}
-      </ol>
-      ${
-        rollout.Analysis.Failure &&
-        html`<${Notice} tone="bad" title="The canaries have failed"><p>${rollout.Analysis.Failure.replace(/^./, (it) => it.toUpperCase())}.</p><//>`
-      }
-    <//>`,
+      rollout.DesiredCanaries > 0 && (
+        <Section key={name} title={`Canary analysis of ${name}, version ${JobVersion}`}>
+          <ol class="job-steps card padded">
+            {rollout.Analysis.Steps.map((share, index) => {
+              const state = stateOf(Status, rollout, index);
+              const [tone, icon] = LOOKS[state];
+              return (
+                <li class={tone} aria-current={/running|paused/.test(state) ? "step" : undefined}>
+                  <span class="state">
+                    <Icon name={icon} />
+                    Step {index + 1}: {state}
+                  </span>
+                  <span>
+                    <strong>{share} %</strong> <span class="muted">of the requests</span>
+                  </span>
+                </li>
+              );
+            })}
+          </ol>
+          {rollout.Analysis.Failure && (
+            <Notice tone="bad" title="The canaries have failed">
+              <p>{rollout.Analysis.Failure.replace(/^./, (it) => it.toUpperCase())}.</p>
+            </Notice>
+          )}
+        </Section>
+      ),
   );
 
 /** @param {{job: Job}} props An automatic revert makes a new version at once, which would hide the analysis that has caused it. */
@@ -62,13 +70,10 @@ export function RevertedAnalyses({ job }) {
     reverse: true,
     per_page: 2,
   });
-  const previous = data?.find(
-    (it) => it.JobVersion === job.Version - 1 && it.RevertedTo !== undefined,
-  );
+  const previous = data?.find((it) => it.JobVersion === job.Version - 1 && it.RevertedTo !== undefined);
   return (
     previous &&
-    Object.values(previous.TaskGroups).some((it) => it.Analysis?.Failure) &&
-    html`<${Analyses} deployment=${previous} />`
+    Object.values(previous.TaskGroups).some((it) => it.Analysis?.Failure) && <Analyses deployment={previous} />
   );
 }
 
@@ -111,8 +116,9 @@ function Comparison({ job, group: { Name, Versions } }) {
     {
       title: `Canary, version ${job.Version}`,
       kind: "number",
-      cell: ([, of, , isExceeded]) =>
-        html`<strong class=${isExceeded ? "toned bad" : ""}>${canary ? of(canary) : "–"}</strong>`,
+      cell: ([, of, , isExceeded]) => (
+        <strong class={isExceeded ? "toned bad" : ""}>{canary ? of(canary) : "–"}</strong>
+      ),
     },
     {
       title: limits ? "Limit" : "Note",
@@ -120,9 +126,19 @@ function Comparison({ job, group: { Name, Versions } }) {
       cell: ([figure, , limit]) => limit || (figure === "Requests" && !canary && "None measured yet"),
     },
   ];
-  return html`<${Section} title="Canary of ${Name} beside the old version" aside=${html`<span class="muted">Measured every 30 seconds</span>`}>
-    <${Table} label="Traffic of ${Name} by version" columns=${columns} rows=${rows} rowKey=${(/** @type {Row} */ [figure]) => figure} />
-  <//>`;
+  return (
+    <Section
+      title={`Canary of ${Name} beside the old version`}
+      aside={<span class="muted">Measured every 30 seconds</span>}
+    >
+      <Table
+        label={`Traffic of ${Name} by version`}
+        columns={columns}
+        rows={rows}
+        rowKey={(/** @type {Row} */ [figure]) => figure}
+      />
+    </Section>
+  );
 }
 
 /** @param {{job: Job, deployment: Deployment}} props Nothing for groups without requests through the ingress. */
@@ -132,5 +148,5 @@ export function CanaryTraffic({ job, deployment }) {
     every: TRAFFIC_EVERY_MS,
   });
   const groups = data?.Groups.filter((it) => it.Versions.length && deployment.TaskGroups[it.Name]?.DesiredCanaries);
-  return groups?.map((it) => html`<${Comparison} key=${it.Name} job=${job} group=${it} />`);
+  return groups?.map((it) => <Comparison key={it.Name} job={job} group={it} />);
 }

@@ -4,7 +4,6 @@ import { path } from "../../core/api.js";
 import { number } from "../../core/format.js";
 import { Bar, Sentence, State, Time, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { Url } from "../services/address.js";
 import { isTemplate, useChanges, watching } from "./api.js";
 import { lazy } from "./lazy.js";
@@ -24,23 +23,42 @@ export const useRoutes = (job) =>
   }).data;
 
 /** @param {{title: string, kind?: string, children: Children}} props */
-const Fact = ({ title, kind, children }) => html`<div class=${kind}><dt>${title}</dt><dd>${children}</dd></div>`;
+const Fact = ({ title, kind, children }) => (
+  <div class={kind}>
+    <dt>{title}</dt>
+    <dd>{children}</dd>
+  </div>
+);
 
 /** @param {{routes: ServiceRoute[]}} props */
 function Addresses({ routes }) {
   const urls = [...new Set(routes.flatMap((it) => it.URLs))];
   const unserved = routes.filter((it) => it.Status === "unserved");
-  return html`<${Fact} title=${urls.length > 1 ? "Addresses" : "Address"} kind="job-address">
-    ${urls.slice(0, MAX_URLS).map((url) => html`<${Url} key=${url} url=${url} />`)}
-    ${urls.length > MAX_URLS && html`<a href=${link(["services", "routes"], { search: routes[0]?.JobID })}>${number(urls.length - MAX_URLS)} more</a>`}
-    ${routes.some((it) => it.Status === "asleep") && html`<p class="muted">Asleep. A request wakes it.</p>`}
-    ${routes
-      .filter((it) => it.Status === "contested")
-      .slice(0, 1)
-      .map((it) => html`<p class="muted"><${Sentence} text=${it.Note} />.</p>`)}
-    ${!urls.length && !unserved.length && html`<code>${routes[0]?.Rule}</code>`}
-    ${unserved.slice(0, 1).map((it) => html`<p class="muted">The route ${it.Name} is not served. <${Sentence} text=${it.Note} />.</p>`)}
-  <//>`;
+  return (
+    <Fact title={urls.length > 1 ? "Addresses" : "Address"} kind="job-address">
+      {urls.slice(0, MAX_URLS).map((url) => (
+        <Url key={url} url={url} />
+      ))}
+      {urls.length > MAX_URLS && (
+        <a href={link(["services", "routes"], { search: routes[0]?.JobID })}>{number(urls.length - MAX_URLS)} more</a>
+      )}
+      {routes.some((it) => it.Status === "asleep") && <p class="muted">Asleep. A request wakes it.</p>}
+      {routes
+        .filter((it) => it.Status === "contested")
+        .slice(0, 1)
+        .map((it) => (
+          <p class="muted">
+            <Sentence text={it.Note} />.
+          </p>
+        ))}
+      {!urls.length && !unserved.length && <code>{routes[0]?.Rule}</code>}
+      {unserved.slice(0, 1).map((it) => (
+        <p class="muted">
+          The route {it.Name} is not served. <Sentence text={it.Note} />.
+        </p>
+      ))}
+    </Fact>
+  );
 }
 
 /** @param {{job: Job, why: JobReasons}} props */
@@ -55,34 +73,55 @@ function Instances({ job, why }) {
     job.TaskGroups.flatMap((it) => it.Tasks).map(({ Config }) => Config?.image ?? Config?.module ?? Config?.command),
   );
   const programs = [...images].filter(Boolean).join(", ");
-  return html`<${Fact} title="Instances">
-    <a class="job-figure" href=${jobLink(job, "allocations")}>
-      ${running || (wanted && why.Health !== "complete") ? html`<${Bar} value=${running} max=${wanted} tone=${toneOf(why.Health ?? "")}>${number(running)} of ${number(wanted)}<//>` : "None"}
-    </a>
-    <p class="muted one-line" title=${programs}>${programs}</p>
-  <//>`;
+  return (
+    <Fact title="Instances">
+      <a class="job-figure" href={jobLink(job, "allocations")}>
+        {running || (wanted && why.Health !== "complete") ? (
+          <Bar value={running} max={wanted} tone={toneOf(why.Health ?? "")}>
+            {number(running)} of {number(wanted)}
+          </Bar>
+        ) : (
+          "None"
+        )}
+      </a>
+      <p class="muted one-line" title={programs}>
+        {programs}
+      </p>
+    </Fact>
+  );
 }
 
 /** @param {{job: Job}} props */
 function LastDeployment({ job }) {
   const last = useChanges(job)?.at(-1);
   if (!last) return null;
-  return html`<${Fact} title=${last.Status || job.Type === "service" ? "Last deployment" : "Last change"} kind="job-change">
-    <div class="row">
-      <a class="job-figure" href=${jobLink(job, "versions") + queryOf({ version: last.Version })}><${Time} at=${last.Time} /></a>
-      ${last.Status && html`<${State} of=${last.Status} tone=${last.Status === "running" ? "busy" : undefined} />`}
-    </div>
-    <p class="muted">v${last.Version}${last.Summary && `: ${last.Summary}`}</p>
-  <//>`;
+  return (
+    <Fact title={last.Status || job.Type === "service" ? "Last deployment" : "Last change"} kind="job-change">
+      <div class="row">
+        <a class="job-figure" href={jobLink(job, "versions") + queryOf({ version: last.Version })}>
+          <Time at={last.Time} />
+        </a>
+        {last.Status && <State of={last.Status} tone={last.Status === "running" ? "busy" : undefined} />}
+      </div>
+      <p class="muted">
+        v{last.Version}
+        {last.Summary && `: ${last.Summary}`}
+      </p>
+    </Fact>
+  );
 }
 
 /** @param {{job: Job, why: JobReasons}} props */
 function NextLaunch({ job, why }) {
   const { Specs, Spec, TimeZone } = job.Periodic ?? {};
-  return html`<${Fact} title="Next launch">
-    <span class="job-figure">${why.NextLaunch ? html`<${Time} at=${why.NextLaunch} />` : "None"}</span>
-    <p class="muted"><code>${(Specs?.length ? Specs : [Spec]).join(", ")}</code> ${TimeZone || "UTC"}</p>
-  <//>`;
+  return (
+    <Fact title="Next launch">
+      <span class="job-figure">{why.NextLaunch ? <Time at={why.NextLaunch} /> : "None"}</span>
+      <p class="muted">
+        <code>{(Specs?.length ? Specs : [Spec]).join(", ")}</code> {TimeZone || "UTC"}
+      </p>
+    </Fact>
+  );
 }
 
 /** @param {{job: Job}} props */
@@ -93,24 +132,37 @@ function Volumes({ job }) {
     job.TaskGroups.flatMap((it) => it.Tasks).flatMap((task) => task.VolumeMounts?.map((it) => it.Destination) ?? []),
   );
   return (
-    byName.size > 0 &&
-    html`<${Fact} title=${byName.size > 1 ? "Volumes" : "Volume"}>
-      <div class="row">
-        ${[...byName.values()].map(({ Source, Type }) => html`<a class="job-figure" href=${link(Type === "csi" ? ["storage", "volumes", "csi"] : ["storage"], { search: Source, namespace: job.Namespace })}>${Source}</a>`)}
-      </div>
-      <p class="muted one-line">${mounts.size > 0 && `at ${[...mounts].join(", ")}`}</p>
-    <//>`
+    byName.size > 0 && (
+      <Fact title={byName.size > 1 ? "Volumes" : "Volume"}>
+        <div class="row">
+          {[...byName.values()].map(({ Source, Type }) => (
+            <a
+              class="job-figure"
+              href={link(Type === "csi" ? ["storage", "volumes", "csi"] : ["storage"], {
+                search: Source,
+                namespace: job.Namespace,
+              })}
+            >
+              {Source}
+            </a>
+          ))}
+        </div>
+        <p class="muted one-line">{mounts.size > 0 && `at ${[...mounts].join(", ")}`}</p>
+      </Fact>
+    )
   );
 }
 
 /** @param {{job: Job, why: JobReasons, routes?: ServiceRoute[]}} props */
-export const Application = ({ job, why, routes }) => html`<dl class="job-facts card">
-  ${!!routes?.length && html`<${Addresses} routes=${routes} />`}
-  ${!isTemplate(job) && !job.Stop && html`<${Instances} job=${job} why=${why} />`}
-  ${job.Periodic && !job.Stop && html`<${NextLaunch} job=${job} why=${why} />`}
-  <${LastDeployment} job=${job} />
-  <${Volumes} job=${job} />
-</dl>`;
+export const Application = ({ job, why, routes }) => (
+  <dl class="job-facts card">
+    {!!routes?.length && <Addresses routes={routes} />}
+    {!isTemplate(job) && !job.Stop && <Instances job={job} why={why} />}
+    {job.Periodic && !job.Stop && <NextLaunch job={job} why={why} />}
+    <LastDeployment job={job} />
+    <Volumes job={job} />
+  </dl>
+);
 
 /** @param {{job: Job, why: JobReasons, routes?: ServiceRoute[], group?: TaskGroup}} props Without `group`, the user chooses. */
 export function JobHistory({ job, why, routes, group }) {
@@ -122,12 +174,26 @@ export function JobHistory({ job, why, routes, group }) {
       const running = why.Groups?.find((it) => it.Name === Name)?.Running ?? 0;
       return sum + running * Tasks.reduce((all, task) => all + task.Resources[field], 0);
     }, 0);
-  const choose = (/** @type {{target: HTMLSelectElement}} */ { target }) => setParams({ group: target.value });
-  const choice = html`<select aria-label="Group in the charts" value=${chosen?.Name ?? ""} onChange=${choose}>
-    <option value="">All groups</option>${job.TaskGroups.map((it) => html`<option value=${it.Name}>${it.Name}</option>`)}
-  </select>`;
+  const choose = (/** @type {{currentTarget: HTMLSelectElement}} */ { currentTarget: target }) =>
+    setParams({ group: target.value });
+  const choice = (
+    <select aria-label="Group in the charts" value={chosen?.Name ?? ""} onChange={choose}>
+      <option value="">All groups</option>
+      {job.TaskGroups.map((it) => (
+        <option value={it.Name}>{it.Name}</option>
+      ))}
+    </select>
+  );
   const isRouted = routes?.some((it) => it.Service && it.URLs.length && groups.some(({ Name }) => Name === it.Group));
-  return html`<${History} title="Activity" route=${path("/orch/job/{job_id}/stats", job.ID)} params=${{ namespace: job.Namespace, group: chosen?.Name }}
-    tools=${!group && job.TaskGroups.length > 1 && choice} requests=${isRouted || undefined}
-    limits=${{ cpu: reserved("CPU"), memory: reserved("MemoryMB"), name: "reserved" }} isOptional=${!why.Groups?.some((it) => it.Running)} />`;
+  return (
+    <History
+      title="Activity"
+      route={path("/orch/job/{job_id}/stats", job.ID)}
+      params={{ namespace: job.Namespace, group: chosen?.Name }}
+      tools={!group && job.TaskGroups.length > 1 && choice}
+      requests={isRouted || undefined}
+      limits={{ cpu: reserved("CPU"), memory: reserved("MemoryMB"), name: "reserved" }}
+      isOptional={!why.Groups?.some((it) => it.Running)}
+    />
+  );
 }

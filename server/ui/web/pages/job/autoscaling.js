@@ -4,7 +4,6 @@ import { millis, number } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Facts, Failure, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { Chart } from "../charts.js";
 import { watching } from "./api.js";
 
@@ -22,7 +21,12 @@ const CHECKS = [
   {
     title: "Query",
     kind: "wide wrap",
-    cell: (it) => html`<code>${it.Query}</code>${it.Problem && html`<p class="toned warn">${it.Problem}</p>`}`,
+    cell: (it) => (
+      <>
+        <code>{it.Query}</code>
+        {it.Problem && <p class="toned warn">{it.Problem}</p>}
+      </>
+    ),
   },
   { title: "Reading", kind: "number", cell: (it) => figure(it.Reading) },
   { title: "Recommends", kind: "number", cell: (it) => figure(it.Recommendation) },
@@ -34,20 +38,43 @@ function Autoscaler({ status }) {
   const points = History ?? [];
   const times = points.map((it) => millis(it.Time) / 1000);
   const facts = { Count, Ready, Recommended: figure(Recommendation), Bounds: `${Min} to ${Max}`, Decision: Summary };
-  return html`<${Section} title="Autoscaling of ${Group}">
-    <${Facts} facts=${Object.entries(facts)} />
-    <div class="charts">
-      <${Chart} title="Count" times=${times} curves=${[{ values: points.map((it) => it.Count) }]} figures=${[Count]} limit=${Max} limitName="at most" shape="steps" />
-      ${Checks?.map((check, index) => {
-        const values = points.map((it) => it.Readings?.[index] ?? null);
-        return (
-          check.Query &&
-          html`<${Chart} key=${check.Name} title="Check ${check.Name}" times=${times} curves=${[{ values }]} figures=${[check.Reading ?? values.at(-1)]} format=${figure} />`
-        );
-      })}
-    </div>
-    <${Table} label="Checks of ${Group}" columns=${CHECKS} rows=${Checks ?? []} rowKey=${(/** @type {CheckStatus} */ it) => it.Name} />
-  <//>`;
+  return (
+    <Section title={`Autoscaling of ${Group}`}>
+      <Facts facts={Object.entries(facts)} />
+      <div class="charts">
+        <Chart
+          title="Count"
+          times={times}
+          curves={[{ values: points.map((it) => it.Count) }]}
+          figures={[Count]}
+          limit={Max}
+          limitName="at most"
+          shape="steps"
+        />
+        {Checks?.map((check, index) => {
+          const values = points.map((it) => it.Readings?.[index] ?? null);
+          return (
+            check.Query && (
+              <Chart
+                key={check.Name}
+                title={`Check ${check.Name}`}
+                times={times}
+                curves={[{ values }]}
+                figures={[check.Reading ?? values.at(-1)]}
+                format={figure}
+              />
+            )
+          );
+        })}
+      </div>
+      <Table
+        label={`Checks of ${Group}`}
+        columns={CHECKS}
+        rows={Checks ?? []}
+        rowKey={(/** @type {CheckStatus} */ it) => it.Name}
+      />
+    </Section>
+  );
 }
 
 /** @param {{job: Job}} props */
@@ -55,6 +82,10 @@ export default function Autoscaling({ job }) {
   const options = { params: { namespace: job.Namespace }, watch: watching(job, "Job"), every: EVERY_MS };
   const { data, error } = useRead(path("/orch/job/{job_id}/autoscaling", job.ID), options);
   if (error && !data)
-    return html`<${Section} title="Autoscaling"><${Failure} error=${error} what="the autoscaler's state" /><//>`;
-  return data?.map((it) => html`<${Autoscaler} key=${it.Group} status=${it} />`);
+    return (
+      <Section title="Autoscaling">
+        <Failure error={error} what="the autoscaler's state" />
+      </Section>
+    );
+  return data?.map((it) => <Autoscaler key={it.Group} status={it} />);
 }

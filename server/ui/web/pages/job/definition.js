@@ -3,11 +3,12 @@ import { jobLink, namespace, navigate, param, setParams, settings } from "../../
 import { request } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { Action, Copy, Failure, Notice, Section, loaded } from "../../core/parts.js";
-import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
 import { exactJob, parseExactly, putJob, sourceOf, useJob, variablesOf } from "./api.js";
 import { Comparison, PlanView, effectOf } from "./diff.js";
 import { Editor } from "./editor.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
 /** @import {Job, JobPlanResponse} from "../../core/api_types.js" */
 /** @import {ParseError} from "./editor.js" */
@@ -56,19 +57,27 @@ const problemsIn = (error) =>
 /** @param {{job: JobKey, index: number}} props Shows the changes since the version with that index. */
 function Conflict({ job, index }) {
   const read = useJob(job, "/versions", "Job");
-  return html`<div role="alert"><${Notice} tone="warn" title="${job.ID} has changed meanwhile, so nothing was run">
-      <p>Your text does not contain the changes below. Add them to it, or plan it as it is to undo them.</p>
-    <//></div>
-    ${loaded(read, "the job", ({ Versions }) => {
-      const [from, to] = [
-        (Versions.find((it) => it.JobModifyIndex <= index) ?? Versions.at(-1))?.Version,
-        Versions[0]?.Version,
-      ];
-      return html`<${Section} title="From version ${from} to version ${to}"><${Comparison} key=${to} job=${job} from=${from} to=${to} /><//>`;
-    })}`;
+  return (
+    <>
+      <div role="alert">
+        <Notice tone="warn" title={`${job.ID} has changed meanwhile, so nothing was run`}>
+          <p>Your text does not contain the changes below. Add them to it, or plan it as it is to undo them.</p>
+        </Notice>
+      </div>
+      {loaded(read, "the job", ({ Versions }) => {
+        const from = (Versions.find((it) => it.JobModifyIndex <= index) ?? Versions[Versions.length - 1]).Version;
+        const to = Versions[0].Version;
+        return (
+          <Section title={`From version ${from} to version ${to}`}>
+            <Comparison key={to} job={job} from={from} to={to} />
+          </Section>
+        );
+      })}
+    </>
+  );
 }
 
-/** @param {{draft: Draft, setDraft: (draft: Draft) => void, edited?: Job, tools?: unknown}} props `edited` is the job that the text came from. */
+/** @param {{draft: Draft, setDraft: (draft: Draft) => void, edited?: Job, tools?: Children}} props `edited` is the job that the text came from. */
 export function Submit({ draft, setDraft, edited, tools }) {
   const [error, setError] = useState(/** @type {Error | null} */ (null));
   const [planned, setPlanned] = useState(/** @type {{job: Job, plan: JobPlanResponse} | null} */ (null));
@@ -133,62 +142,107 @@ export function Submit({ draft, setDraft, edited, tools }) {
   };
 
   const problems = problemsIn(error);
-  /** @type {(label: string, file: string, field: "source" | "variables") => unknown} */
-  const editor = (
-    label,
-    file,
-    field,
-  ) => html`<${Editor} label=${label} text=${draft[field]} problems=${problems.filter((it) => it.file === file)}
-    onChange=${(/** @type {string} */ text) => setDraft({ ...draft, [field]: text })} />`;
-  /** @type {(job: Job, plan: JobPlanResponse) => unknown} */
+  /** @type {(label: string, file: string, field: "source" | "variables") => Children} */
+  const editor = (label, file, field) => (
+    <Editor
+      label={label}
+      text={draft[field]}
+      problems={problems.filter((it) => it.file === file)}
+      onChange={(/** @type {string} */ text) => setDraft({ ...draft, [field]: text })}
+    />
+  );
+  /** @type {(job: Job, plan: JobPlanResponse) => Children} */
   const review = (job, plan) => {
     const title = `${plan.Diff?.Type === "Added" ? "the new job" : "the existing job"} ${job.ID} in ${job.Namespace}`;
     const run = () =>
       ask({
         title: `Run ${job.ID}?`,
-        body: html`<p>${effectOf(plan)}</p>`,
+        body: <p>{effectOf(plan)}</p>,
         action: "Run",
         run: () => register(job, plan),
       });
-    const aside = html`<button type="button" class="button" onClick=${() => setPlanned(null)}>Back to the text</button>
-      <${Action} kind="primary" onClick=${run}>Run<//>`;
-    return html`<${Section} title="Plan for ${title}" aside=${aside}><${PlanView} plan=${plan} /><//>`;
+    const aside = (
+      <>
+        <button type="button" class="button" onClick={() => setPlanned(null)}>
+          Back to the text
+        </button>
+        <Action kind="primary" onClick={run}>
+          Run
+        </Action>
+      </>
+    );
+    return (
+      <Section title={`Plan for ${title}`} aside={aside}>
+        <PlanView plan={plan} />
+      </Section>
+    );
   };
-  return html`${conflict && html`<${Conflict} ...${conflict} />`}${planned && review(planned.job, planned.plan)}
-    <div class="stack job-draft" hidden=${!!planned}>
-      <div class="section-head">
-        <div class="row">${tools}</div>
-        <div class="row">
-          ${
-            edited &&
-            html`<label class="choice"><input type="checkbox" onChange=${() => setKeepsCounts(!keepsCounts)} />Keep the current counts</label>`
-          }
-          <${Action} kind="primary" onClick=${makePlan}>Plan<//>
+  return (
+    <>
+      {conflict && <Conflict {...conflict} />}
+      {planned && review(planned.job, planned.plan)}
+      <div class="stack job-draft" hidden={!!planned}>
+        <div class="section-head">
+          <div class="row">{tools}</div>
+          <div class="row">
+            {edited && (
+              <label class="choice">
+                <input type="checkbox" onChange={() => setKeepsCounts(!keepsCounts)} />
+                Keep the current counts
+              </label>
+            )}
+            <Action kind="primary" onClick={makePlan}>
+              Plan
+            </Action>
+          </div>
         </div>
+        {editor("Job text", "input.hcl", "source")}
+        {problems.length ? (
+          <div role="alert">
+            <Notice tone="bad" title="The job cannot be parsed">
+              {problems.map((it) => (
+                <p>
+                  {it.file === "variables" ? "Variables, line" : "Line"} {it.line}, column {it.column}: {it.text}
+                </p>
+              ))}
+            </Notice>
+          </div>
+        ) : (
+          error && <Failure error={error} />
+        )}
+        {(draft.variables || /^\s*variables?\s+["{]/m.test(draft.source)) && (
+          <Section
+            title="Variables"
+            aside={
+              <span class="muted">
+                One on each line: <code>name = "value"</code>
+              </span>
+            }
+          >
+            {editor("Values of variables", "variables", "variables")}
+          </Section>
+        )}
       </div>
-      ${editor("Job text", "input.hcl", "source")}
-      ${
-        problems.length
-          ? html`<div role="alert"><${Notice} tone="bad" title="The job cannot be parsed">
-            ${problems.map((it) => html`<p>${it.file === "variables" ? "Variables, line" : "Line"} ${it.line}, column ${it.column}: ${it.text}</p>`)}
-          <//></div>`
-          : error && html`<${Failure} error=${error} />`
-      }
-      ${
-        (draft.variables || /^\s*variables?\s+["{]/m.test(draft.source)) &&
-        html`<${Section} title="Variables" aside=${html`<span class="muted">One on each line: <code>name = "value"</code></span>`}>
-        ${editor("Values of variables", "variables", "variables")}
-      <//>`
-      }
-    </div>`;
+    </>
+  );
 }
 
 /** @param {{job: Job, initial: Draft}} props */
 function Edit({ job, initial }) {
   const [draft, setDraft] = useState(drafts.get(jobLink(job)) ?? initial);
   const discard = () => (drafts.delete(jobLink(job)), setParams({ isEditing: "" }));
-  return html`<${Submit} edited=${job} draft=${draft} setDraft=${(/** @type {Draft} */ it) => (drafts.set(jobLink(job), it), setDraft(it))}
-    tools=${html`<button type="button" class="button" onClick=${discard}>Discard changes</button>`} />`;
+  return (
+    <Submit
+      edited={job}
+      draft={draft}
+      setDraft={(/** @type {Draft} */ it) => (drafts.set(jobLink(job), it), setDraft(it))}
+      tools={
+        <button type="button" class="button" onClick={discard}>
+          Discard changes
+        </button>
+      }
+    />
+  );
 }
 
 /** @param {{job: Job}} props */
@@ -206,24 +260,41 @@ export default function Definition({ job }) {
     load().catch(setError);
     return () => void (isCurrent = false);
   }, [job.JobModifyIndex]);
-  if (!texts) return error && html`<${Failure} error=${error} what="the definition" />`;
+  if (!texts) return error && <Failure error={error} what="the definition" />;
 
   const shown = (param("view") !== "full-definition" && texts.written) || texts.json;
   if (!settings.readOnly && (param("isEditing") === "true" || drafts.has(jobLink(job))))
-    return html`<${Edit} job=${job} initial=${shown} />`;
-  /** @type {(text: string, view: string, draft: Draft) => unknown} */
-  const choice = (text, view, draft) =>
-    html`<button type="button" class="button" aria-pressed=${shown === draft} onClick=${() => setParams({ view })}>${text}</button>`;
-  return html`<div class="section-head">
-      ${
-        texts.written
-          ? html`<div class="row">${choice("As written", "", texts.written)}${choice("Full JSON", "full-definition", texts.json)}</div>`
-          : html`<p class="muted">This version was submitted without its text, so here is the stored job.</p>`
-      }
-      <div class="row">
-        <${Copy} text=${shown.source} what="the text" /><${Action} kind="primary" onClick=${() => setParams({ isEditing: true })}>Edit<//>
+    return <Edit job={job} initial={shown} />;
+  /** @type {(text: string, view: string, draft: Draft) => Children} */
+  const choice = (text, view, draft) => (
+    <button type="button" class="button" aria-pressed={shown === draft} onClick={() => setParams({ view })}>
+      {text}
+    </button>
+  );
+  return (
+    <>
+      <div class="section-head">
+        {texts.written ? (
+          <div class="row">
+            {choice("As written", "", texts.written)}
+            {choice("Full JSON", "full-definition", texts.json)}
+          </div>
+        ) : (
+          <p class="muted">This version was submitted without its text, so here is the stored job.</p>
+        )}
+        <div class="row">
+          <Copy text={shown.source} what="the text" />
+          <Action kind="primary" onClick={() => setParams({ isEditing: true })}>
+            Edit
+          </Action>
+        </div>
       </div>
-    </div>
-    <${Editor} label="Job text" text=${shown.source} />
-    ${shown.variables && html`<${Section} title="Variables"><${Editor} label="Values of variables" text=${shown.variables} /><//>`}`;
+      <Editor label="Job text" text={shown.source} />
+      {shown.variables && (
+        <Section title="Variables">
+          <Editor label="Values of variables" text={shown.variables} />
+        </Section>
+      )}
+    </>
+  );
 }

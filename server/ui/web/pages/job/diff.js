@@ -1,15 +1,16 @@
 // Differences: between two versions of a job, between their texts, and those that a plan predicts.
 import { count } from "../../core/format.js";
 import { Notice, Time, loaded } from "../../core/parts.js";
-import { html, useEffect, useMemo, useState } from "../../lib/core.js";
+import { useEffect, useMemo, useState } from "../../lib/core.js";
 import { structuredPatch } from "../../lib/diff.js";
 import { sourceOf, useJob, variablesOf } from "./api.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
 /** @import {AllocMetric, DesiredUpdates, FieldDiff, JobDiff, JobPlanResponse, JobSubmission, TaskDiff, TaskGroupDiff} from "../../core/api_types.js" */
 
 /** @typedef {Pick<JobDiff, "Type"> & Partial<JobDiff & TaskGroupDiff & TaskDiff>} Diff Of a job, a group, a task, or a block. */
-/** @typedef {[mark: string, depth: number, text: unknown]} Line */
+/** @typedef {[mark: string, depth: number, text: Children]} Line */
 
 /** @type {Record<string, string>} */
 const MARKS = { Added: "+", Deleted: "-", Edited: "~" };
@@ -43,8 +44,14 @@ function shown(name, value) {
   return unit ? +value / unit[1] + unit[0] : value || '""';
 }
 
-/** @type {(notes?: string[] | null) => unknown} */
-const notes = (notes) => notes?.map((it) => html` <span class="tag">${it}</span>`);
+/** @type {(notes?: string[] | null) => Children} */
+const notes = (notes) =>
+  notes?.map((it) => (
+    <>
+      {" "}
+      <span class="tag">{it}</span>
+    </>
+  ));
 
 /** @type {(field: FieldDiff, depth: number) => Line[]} */
 function fieldLines({ Type, Name, Old, New, Annotations }, depth) {
@@ -52,8 +59,23 @@ function fieldLines({ Type, Name, Old, New, Annotations }, depth) {
   if (!mark) return [];
   if (Old.includes("\n") || New.includes("\n")) return [[mark, depth, Name], ...textLines(Old, New, depth + 1)];
   const value =
-    mark === "~" ? html`<del>${shown(Name, Old)}</del> → <ins>${shown(Name, New)}</ins>` : shown(Name, Old || New);
-  return [[mark, depth, html`${Name}: ${value}${notes(Annotations)}`]];
+    mark === "~" ? (
+      <>
+        <del>{shown(Name, Old)}</del> → <ins>{shown(Name, New)}</ins>
+      </>
+    ) : (
+      shown(Name, Old || New)
+    );
+  return [
+    [
+      mark,
+      depth,
+      <>
+        {Name}: {value}
+        {notes(Annotations)}
+      </>,
+    ],
+  ];
 }
 
 /** @type {(diff: Diff, depth: number) => Line[]} */
@@ -67,7 +89,10 @@ function jobLines(diff, depth) {
         const head = [
           MARKS[it.Type] ?? "",
           depth,
-          html`<b>${kind ? `${kind} "${it.Name}"` : it.Name}</b>${notes(it.Annotations)}`,
+          <>
+            <b>{kind ? `${kind} "${it.Name}"` : it.Name}</b>
+            {notes(it.Annotations)}
+          </>,
         ];
         return [head, ...jobLines(it, depth + 1)];
       });
@@ -75,15 +100,19 @@ function jobLines(diff, depth) {
   return [...fields, ...blocks(diff.Objects), ...blocks(diff.TaskGroups, "group"), ...blocks(diff.Tasks, "task")];
 }
 
-/** @type {(title: string, lines: Line[], none: string) => unknown} */
-const card = (title, lines, none) => html`<div class="card job-diff" role="group" aria-label=${title}>
-  <h3>${title}</h3>
-  ${lines.map(
-    ([mark, depth, text]) => html`<div class="mono ${TONES[mark] ?? ""}"><span>${mark !== "@" && mark}</span>
-    <span style=${{ paddingLeft: `${2 * depth}ch` }}>${text}</span></div>`,
-  )}
-  ${!lines.length && html`<p class="muted">${none}</p>`}
-</div>`;
+/** @type {(title: string, lines: Line[], none: string) => Children} */
+const card = (title, lines, none) => (
+  <div class="card job-diff" role="group" aria-label={title}>
+    <h3>{title}</h3>
+    {lines.map(([mark, depth, text]) => (
+      <div class={`mono ${TONES[mark] ?? ""}`}>
+        <span>{mark !== "@" && mark}</span>
+        <span style={{ paddingLeft: `${2 * depth}ch` }}>{text}</span>
+      </div>
+    ))}
+    {!lines.length && <p class="muted">{none}</p>}
+  </div>
+);
 
 /** @param {{diff: Diff}} props */
 export const JobChanges = ({ diff }) =>
@@ -101,7 +130,12 @@ export function Comparison({ job, from, to }) {
   }, [sources]);
   return loaded(read, "the version", ({ Versions, Diffs }) => {
     const diff = Diffs?.[Versions.findIndex((it) => it.Version === to)];
-    return html`<div class="columns">${diff && html`<${JobChanges} diff=${diff} />`}${text && card("Changes of the text", text, "None")}</div>`;
+    return (
+      <div class="columns">
+        {diff && <JobChanges diff={diff} />}
+        {text && card("Changes of the text", text, "None")}
+      </div>
+    );
   });
 }
 
@@ -159,21 +193,48 @@ const obstacles = (metric) => [
 export function PlanView({ plan }) {
   const { Annotations, Diff, FailedTGAllocs, NextPeriodicLaunch, Warnings } = plan;
   const groups = Object.entries(Annotations.DesiredTGUpdates ?? {});
-  const diff = html`<${JobChanges} diff=${Diff} />`;
-  return html`<${Notice} tone="busy" title=${effectOf(plan)}>
-      ${Diff?.Type === "None" && html`<p>The job equals its current version, so no version is made, and the stored text stays.</p>`}
-      ${NextPeriodicLaunch && html`<p>Next launch <${Time} at=${NextPeriodicLaunch} /></p>`}
-      ${groups.length > 1 && groups.map(([name, it]) => html`<p>Group ${name}: ${effectOn([it])}</p>`)}
-      ${[...new Set(Annotations.PreemptedAllocs?.map((it) => it.JobID))].map((id) => html`<p>Evicted: allocations of ${id}</p>`)}
-    <//>
-    ${Object.entries(FailedTGAllocs ?? {}).map(
-      ([
-        name,
-        it,
-      ]) => html`<${Notice} tone="warn" title="${count(it.CoalescedFailures + 1, "allocation")} of ${name} would wait for a node">
-        ${obstacles(it).map((text) => html`<p>${text}</p>`)}
-      <//>`,
-    )}
-    ${Warnings && html`<${Notice} tone="warn" title="Warnings"><p class="job-text">${Warnings.replace(/^\d+ warnings?:/, "").trim()}</p><//>`}
-    ${Diff?.Type === "Added" ? html`<details><summary>The new job, with all defaults</summary>${diff}</details>` : Diff && Diff.Type !== "None" && diff}`;
+  const diff = Diff && <JobChanges diff={Diff} />;
+  return (
+    <>
+      <Notice tone="busy" title={effectOf(plan)}>
+        {Diff?.Type === "None" && (
+          <p>The job equals its current version, so no version is made, and the stored text stays.</p>
+        )}
+        {NextPeriodicLaunch && (
+          <p>
+            Next launch <Time at={NextPeriodicLaunch} />
+          </p>
+        )}
+        {groups.length > 1 &&
+          groups.map(([name, it]) => (
+            <p>
+              Group {name}: {effectOn([it])}
+            </p>
+          ))}
+        {[...new Set(Annotations.PreemptedAllocs?.map((it) => it.JobID))].map((id) => (
+          <p>Evicted: allocations of {id}</p>
+        ))}
+      </Notice>
+      {Object.entries(FailedTGAllocs ?? {}).map(([name, it]) => (
+        <Notice tone="warn" title={`${count(it.CoalescedFailures + 1, "allocation")} of ${name} would wait for a node`}>
+          {obstacles(it).map((text) => (
+            <p>{text}</p>
+          ))}
+        </Notice>
+      ))}
+      {Warnings && (
+        <Notice tone="warn" title="Warnings">
+          <p class="job-text">{Warnings.replace(/^\d+ warnings?:/, "").trim()}</p>
+        </Notice>
+      )}
+      {Diff?.Type === "Added" ? (
+        <details>
+          <summary>The new job, with all defaults</summary>
+          {diff}
+        </details>
+      ) : (
+        Diff && Diff.Type !== "None" && diff
+      )}
+    </>
+  );
 }

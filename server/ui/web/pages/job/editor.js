@@ -1,5 +1,5 @@
 // An editor for HCL and JSON.
-import { html, useLayoutEffect, useRef } from "../../lib/core.js";
+import { useLayoutEffect, useRef } from "../../lib/core.js";
 import * as cm from "../../lib/editor.js";
 
 /** @import {StreamParser} from "@codemirror/language" */
@@ -87,7 +87,7 @@ function diagnostic(doc, { line, column, length, text }) {
 
 /** @param {{label: string, text: string, problems?: ParseError[], onChange?: (text: string) => void}} props Read-only without `onChange`. */
 export function Editor({ label, text, problems = [], onChange }) {
-  const host = useRef(/** @type {HTMLElement | null} */ (null));
+  const host = useRef(/** @type {HTMLDivElement | null} */ (null));
   const view = useRef(/** @type {cm.EditorView | null} */ (null));
   const latest = useRef({ onChange, text });
   latest.current.onChange = onChange;
@@ -118,5 +118,5 @@ export function Editor({ label, text, problems = [], onChange }) {
     if (found[0] && !hasFocus)
       view.current.dispatch({ effects: cm.EditorView.scrollIntoView(found[0].from, { y: "center" }) });
   }, [JSON.stringify(problems)]);
-  return html`<div class="card job-editor" ref=${host} />`;
+  return <div class="card job-editor" ref={host} />;
 }

@@ -1,5 +1,4 @@
 // The result of an evaluation, as a cell of a list.
-import { html } from "../../lib/core.js";
 
 /**
  * A related evaluation has neither `FailedTGAllocs` nor `QueuedAllocations`.
@@ -7,9 +6,13 @@ import { html } from "../../lib/core.js";
  */
 export function resultOf({ Status, StatusDescription, BlockedEval, FailedTGAllocs, QueuedAllocations }) {
   const unplaced = Object.keys(FailedTGAllocs ?? {}).join(", ") || (BlockedEval && "every allocation");
-  if (unplaced) return html`<span class="toned warn">Could not place ${unplaced}</span>`;
+  if (unplaced) return <span class="toned warn">Could not place {unplaced}</span>;
   const text =
     StatusDescription ||
     (Status === "pending" ? "Waits for its turn" : QueuedAllocations ? "Nothing is left to place" : "–");
-  return html`<span class="muted" title=${text}>${text}</span>`;
+  return (
+    <span class="muted" title={text}>
+      {text}
+    </span>
+  );
 }

@@ -4,7 +4,7 @@ import { short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Section, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useState } from "../../lib/core.js";
+import { useState } from "../../lib/core.js";
 import { isFailure, statusMessage, eventMessage } from "../allocation/state.js";
 import { useJob, watching } from "./api.js";
 
@@ -68,12 +68,12 @@ function evaluationRows({ ID, TriggeredBy, FailedTGAllocs, CreateTime }) {
 
 /** @type {import("../../core/list.js").Column<Row>[]} */
 const COLUMNS = [
-  { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.time} />` },
-  { title: "Of", cell: (it) => html`<a href=${it.href}>${it.subject}</a>` },
+  { title: "When", kind: "muted", cell: (it) => <Time at={it.time} /> },
+  { title: "Of", cell: (it) => <a href={it.href}>{it.subject}</a> },
   {
     title: "Event",
     kind: "wide wrap",
-    cell: (it) => html`<span class=${it.tone ? `toned ${it.tone}` : ""}>${it.text}</span>`,
+    cell: (it) => <span class={it.tone ? `toned ${it.tone}` : ""}>{it.text}</span>,
   },
 ];
 
@@ -99,13 +99,21 @@ export function Events({ job }) {
     .flat()
     .reverse()
     .sort((a, b) => b.time - a.time);
-  const more =
-    rows.length > FIRST_ROWS &&
-    html`<button type="button" class="button small" onClick=${() => setLong(!isLong)}>${isLong ? "Show fewer" : "Show more"}</button>`;
+  const more = rows.length > FIRST_ROWS && (
+    <button type="button" class="button small" onClick={() => setLong(!isLong)}>
+      {isLong ? "Show fewer" : "Show more"}
+    </button>
+  );
   return (
-    rows.length > 0 &&
-    html`<${Section} title="Events" aside=${more}>
-    <${Table} label="Latest events" columns=${COLUMNS} rows=${rows.slice(0, isLong ? MAX_ROWS : FIRST_ROWS)} rowKey=${JSON.stringify} />
-  <//>`
+    rows.length > 0 && (
+      <Section title="Events" aside={more}>
+        <Table
+          label="Latest events"
+          columns={COLUMNS}
+          rows={rows.slice(0, isLong ? MAX_ROWS : FIRST_ROWS)}
+          rowKey={JSON.stringify}
+        />
+      </Section>
+    )
   );
 }

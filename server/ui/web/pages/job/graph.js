@@ -3,7 +3,7 @@ import { jobLink, param, setParams } from "../../core/address.js";
 import { count, number } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Action, Icon, Section, State } from "../../core/parts.js";
-import { html, useId, useLayoutEffect, useMemo, useRef, useState } from "../../lib/core.js";
+import { useId, useLayoutEffect, useMemo, useRef, useState } from "../../lib/core.js";
 import { retry } from "./actions.js";
 import { groupLink, needsRetry } from "./api.js";
 import { layOut } from "./graph_layout.js";
@@ -65,17 +65,34 @@ const describe = (it) => `${nameOf(it)} ${it.Condition} (${it.IsMet ? "met" : "n
 function GroupNode({ job, group }) {
   const [id, stage, progress] = [useId(), stageOf(group), progressOf(job, group)];
   const title = [`${group.Name}: ${stage.of}`, group.Reasons?.[0]?.Text].filter(Boolean).join("\n");
-  return html`<a class="graph-node ${stage.tone}" href=${groupLink(job, group.Name)} data-stage=${stage.of} title=${title} aria-describedby=${group.DependsOn && id}>
-      <${Icon} name=${stage.icon} /><strong>${group.Name}</strong> <span class="toned">${stage.of}</span> <span class="muted">${progress}</span>
-    </a>
-    ${group.DependsOn && html`<span id=${id} class="unseen">Depends on ${group.DependsOn.map(describe).join(", ")}</span>`}`;
+  return (
+    <>
+      <a
+        class={`graph-node ${stage.tone}`}
+        href={groupLink(job, group.Name)}
+        data-stage={stage.of}
+        title={title}
+        aria-describedby={group.DependsOn ? id : undefined}
+      >
+        <Icon name={stage.icon} />
+        <strong>{group.Name}</strong> <span class="toned">{stage.of}</span> <span class="muted">{progress}</span>
+      </a>
+      {group.DependsOn && (
+        <span id={id} class="unseen">
+          Depends on {group.DependsOn.map(describe).join(", ")}
+        </span>
+      )}
+    </>
+  );
 }
 
 /** @param {{job: Job, target: Target}} props */
-const OtherJobNode = ({ job, target }) =>
-  html`<a class="graph-node idle other" href=${linkOf(job, target)} title=${nameOf(target)}>
-    <${Icon} name="jobs" /><strong>${target.Job}</strong> <span class="muted">${target.Group ? `group ${target.Group}` : "whole job"}</span>
-  </a>`;
+const OtherJobNode = ({ job, target }) => (
+  <a class="graph-node idle other" href={linkOf(job, target)} title={nameOf(target)}>
+    <Icon name="jobs" />
+    <strong>{target.Job}</strong> <span class="muted">{target.Group ? `group ${target.Group}` : "whole job"}</span>
+  </a>
+);
 
 /** @type {(frame: HTMLElement, node: Element) => void} Unlike `scrollIntoView`, this leaves the page where it is. */
 function reveal(frame, node) {
@@ -88,7 +105,7 @@ function reveal(frame, node) {
 
 /** @param {{job: Job, groups: GroupReasons[]}} props */
 function Graph({ job, groups }) {
-  const frame = useRef(/** @type {HTMLElement | null} */ (null));
+  const frame = useRef(/** @type {HTMLDivElement | null} */ (null));
   const [pointed, setPointed] = useState("");
   const edges = groups.flatMap((group) =>
     (group.DependsOn ?? []).map((it) => ({ from: idOf(it), to: idOfGroup(group), label: it.Condition, it })),
@@ -96,10 +113,8 @@ function Graph({ job, groups }) {
   const nodes = new Map([
     ...edges
       .filter(({ it }) => it.Job)
-      .map(({ from, it }) => /** @type {const} */ ([from, html`<${OtherJobNode} job=${job} target=${it} />`])),
-    ...groups.map(
-      (group) => /** @type {const} */ ([idOfGroup(group), html`<${GroupNode} job=${job} group=${group} />`]),
-    ),
+      .map(({ from, it }) => /** @type {const} */ ([from, <OtherJobNode job={job} target={it} />])),
+    ...groups.map((group) => /** @type {const} */ ([idOfGroup(group), <GroupNode job={job} group={group} />])),
   ]);
   const isDense = nodes.size > MAX_ROOMY_NODES;
   const { width, height, portWidth, boxes, ports, paths } = useMemo(
@@ -130,66 +145,84 @@ function Graph({ job, groups }) {
   const tally = Object.keys(STAGES)
     .map((stage) => groups.filter((it) => it.Stage === stage))
     .filter((it) => it.length);
-  return html`<div class="card graph ${isDense ? "dense" : ""}">
-    <div class="graph-frame" ref=${frame} tabindex="0" role="group" aria-label="Graph of the groups">
-      <div class="graph-canvas" style=${{ width: `${width}px`, height: `${height}px` }}>
-        <svg width=${width} height=${height} aria-hidden="true">
-          ${edges.map((edge, at) => html`<path class=${classesOf([edge])} d=${paths[at]} />`)}
-          ${ports.map(
-            ({
-              to,
-              label,
-              x,
-              y,
-            }) => html`<g class=${classesOf(edges.filter((it) => it.to === to && it.label === label))} transform="translate(${x} ${y})">
-            <path d="M0 0H${portWidth - 6}" /><path class="graph-arrow" d="M${portWidth} 0l-7-4v8z" /><text x=${portWidth / 2 - 4} y="-5">${label}</text>
-          </g>`,
-          )}
-        </svg>
-        <ol>
-          ${ordered.map(
-            ([
-              id,
-              box,
-            ]) => html`<li key=${id} style=${{ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` }}
-            onPointerEnter=${() => setPointed(id)} onPointerLeave=${() => setPointed("")} onFocusIn=${() => setPointed(id)} onFocusOut=${() => setPointed("")}>
-            ${nodes.get(id)}
-          </li>`,
-          )}
-        </ol>
+  return (
+    <div class={`card graph ${isDense ? "dense" : ""}`}>
+      <div class="graph-frame" ref={frame} tabindex={0} role="group" aria-label="Graph of the groups">
+        <div class="graph-canvas" style={{ width: `${width}px`, height: `${height}px` }}>
+          <svg width={width} height={height} aria-hidden="true">
+            {edges.map((edge, at) => (
+              <path class={classesOf([edge])} d={paths[at]} />
+            ))}
+            {ports.map(({ to, label, x, y }) => (
+              <g
+                class={classesOf(edges.filter((it) => it.to === to && it.label === label))}
+                transform={`translate(${x} ${y})`}
+              >
+                <path d={`M0 0H${portWidth - 6}`} />
+                <path class="graph-arrow" d={`M${portWidth} 0l-7-4v8z`} />
+                <text x={portWidth / 2 - 4} y="-5">
+                  {label}
+                </text>
+              </g>
+            ))}
+          </svg>
+          <ol>
+            {ordered.map(([id, box]) => (
+              <li
+                key={id}
+                style={{ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` }}
+                onPointerEnter={() => setPointed(id)}
+                onPointerLeave={() => setPointed("")}
+                onFocusIn={() => setPointed(id)}
+                onFocusOut={() => setPointed("")}
+              >
+                {nodes.get(id)}
+              </li>
+            ))}
+          </ol>
+        </div>
+      </div>
+      <div class="graph-legend">
+        {tally.map((same) => {
+          const { of, ...look } = stageOf(same[0]);
+          return (
+            <button key={of} type="button" title="Go to the next one" onClick={() => visitNext(of)}>
+              <State of={`${number(same.length)} ${of}`} {...look} />
+            </button>
+          );
+        })}
+        <span class="muted" aria-hidden="true">
+          <i class="met" />
+          met
+          <i />
+          not met
+        </span>
       </div>
     </div>
-    <div class="graph-legend">
-      ${tally.map((same) => {
-        const { of, ...look } = stageOf(same[0]);
-        return html`<button key=${of} type="button" title="Go to the next one" onClick=${() => visitNext(of)}>
-          <${State} of="${number(same.length)} ${of}" ...${look} />
-        </button>`;
-      })}
-      <span class="muted" aria-hidden="true"><i class="met" />met<i />not met</span>
-    </div>
-  </div>`;
+  );
 }
 
 const NARROW_PIXELS = 600;
 
 /** @type {(job: Job) => Column<GroupReasons>[]} */
 const columnsOf = (job) => [
-  { title: "Group", cell: (it) => html`<a href=${groupLink(job, it.Name)}>${it.Name}</a>` },
-  { title: "Stage", cell: (it) => html`<${State} ...${stageOf(it)} />` },
+  { title: "Group", cell: (it) => <a href={groupLink(job, it.Name)}>{it.Name}</a> },
+  { title: "Stage", cell: (it) => <State {...stageOf(it)} /> },
   { title: "Allocations", cell: (it) => progressOf(job, it) },
   {
     title: "Depends on",
     kind: "wide wrap",
     cell: ({ DependsOn }) =>
-      DependsOn &&
-      html`<ul class="graph-dependencies">
-        ${DependsOn.map(
-          (it) => html`<li>
-          <a href=${linkOf(job, it)}>${nameOf(it)}</a> ${it.Condition} <span class=${it.IsMet ? "toned good" : "muted"}>(${it.IsMet ? "met" : "not met"})</span>
-        </li>`,
-        )}
-      </ul>`,
+      DependsOn && (
+        <ul class="graph-dependencies">
+          {DependsOn.map((it) => (
+            <li>
+              <a href={linkOf(job, it)}>{nameOf(it)}</a> {it.Condition}{" "}
+              <span class={it.IsMet ? "toned good" : "muted"}>({it.IsMet ? "met" : "not met"})</span>
+            </li>
+          ))}
+        </ul>
+      ),
   },
 ];
 
@@ -200,15 +233,29 @@ export function Dependencies({ job, why }) {
   // On a phone, the graph would be cut after its first group.
   const isTable = (param("dependencies") || (innerWidth < NARROW_PIXELS && "table")) === "table";
   const retried = groups.filter(needsRetry).map((it) => it.Name);
-  const aside = html`<button type="button" class="button small" onClick=${() => setParams({ dependencies: isTable ? "graph" : "table" })}>
-      Show as ${isTable ? "graph" : "table"}
-    </button>
-    ${retried.length > 0 && html`<${Action} kind="primary" onClick=${() => retry(job, retried)}>Retry ${count(retried.length, "group")}<//>`}`;
-  return html`<${Section} title="Dependencies" aside=${aside}>
-    ${
-      isTable
-        ? html`<${Table} label="Dependencies by group" columns=${columnsOf(job)} rows=${groups} rowKey=${idOfGroup} />`
-        : html`<${Graph} job=${job} groups=${groups} />`
-    }
-  <//>`;
+  const aside = (
+    <>
+      <button
+        type="button"
+        class="button small"
+        onClick={() => setParams({ dependencies: isTable ? "graph" : "table" })}
+      >
+        Show as {isTable ? "graph" : "table"}
+      </button>
+      {retried.length > 0 && (
+        <Action kind="primary" onClick={() => retry(job, retried)}>
+          Retry {count(retried.length, "group")}
+        </Action>
+      )}
+    </>
+  );
+  return (
+    <Section title="Dependencies" aside={aside}>
+      {isTable ? (
+        <Table label="Dependencies by group" columns={columnsOf(job)} rows={groups} rowKey={idOfGroup} />
+      ) : (
+        <Graph job={job} groups={groups} />
+      )}
+    </Section>
+  );
 }

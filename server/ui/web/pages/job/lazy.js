@@ -1,17 +1,22 @@
 // Parts of a page that are loaded on demand.
-import { html, useEffect, useState } from "../../lib/core.js";
+import { useEffect, useState } from "../../lib/core.js";
 
-/** @type {(load: () => Promise<{default: unknown}>) => (props: object) => unknown} For parts with large libraries. */
+/** @import {FunctionComponent} from "preact" */
+
+/**
+ * For parts with large libraries.
+ * @template {object} Props
+ * @param {() => Promise<{default: FunctionComponent<Props>}>} load
+ * @returns {FunctionComponent<Props>}
+ */
 export const lazy = (load) => (props) => {
-  const [{ module, error }, setResult] = useState(/** @type {{module?: {default: unknown}, error?: unknown}} */ ({}));
-  useEffect(
-    () =>
-      void load().then(
-        (module) => setResult({ module }),
-        (error) => setResult({ error }),
-      ),
-    [],
-  );
+  const [{ Part, error }, setResult] = useState(/** @type {{Part?: FunctionComponent<Props>, error?: unknown}} */ ({}));
+  useEffect(() => {
+    load().then(
+      (module) => setResult({ Part: module.default }),
+      (error) => setResult({ error }),
+    );
+  }, []);
   if (error) throw error;
-  return module && html`<${module.default} ...${props} />`;
+  return Part && <Part {...props} />;
 };

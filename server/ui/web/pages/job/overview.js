@@ -27,7 +27,7 @@ import {
   toneOf,
 } from "../../core/parts.js";
 import { isCutOff } from "../../core/read.js";
-import { html, useEffect } from "../../lib/core.js";
+import { useEffect } from "../../lib/core.js";
 import { JobList } from "../jobs.js";
 import { Stages } from "../stages.js";
 import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
@@ -42,6 +42,7 @@ import Remedy from "./remedy.js";
 import { Sizes } from "./sizes.js";
 import { TaskActions } from "./task_actions.js";
 
+/** @import {Fact} from "../../core/parts.js" */
 /** @import {AllocListStub, DeploymentState, ExcludedNodes, GroupReasons, Job, JobReasons, ScalingEvent, Task, TaskGroup} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
@@ -62,7 +63,7 @@ function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }
     Summary.Text,
   );
   if (isAllWell && !Title) return null;
-  const sentence = html`<${Sentence} text=${Summary.Text} />`;
+  const sentence = <Sentence text={Summary.Text} />;
   const title = Title || (Health === "deploying" ? `Deploying version ${job.Version}` : "");
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
@@ -72,48 +73,94 @@ function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }
   // An evaluation would leave skipped groups as they are. The graph offers the retry that runs them.
   const canEvaluate = !isTemplate(job) && !command?.includes("alloc stop") && !groups?.some(needsRetry);
   const retry =
-    isFailedDeployment || Summary.Text.includes("its deployment has failed")
-      ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
-      : canEvaluate && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
-  const actions = html`<${Remedy} job=${job} cause=${Cause} command=${groups?.some(needsRetry) ? "" : Summary.Command} />${
-    Cause &&
-    html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
-      <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`
-  }
-    ${retry}`;
-  return html`<${Notice} tone=${tone} title=${title || sentence} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
-    ${title && html`<p>${sentence}</p>`}
-    ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
-    ${isFailedDeployment && html`<p>A deployment stays failed, also if its tasks recover. The next version of the job begins a new one.</p>`}
-    ${Summary.Until && html`<p>${nextStep(Summary.Code)} <${Time} at=${Summary.Until} /></p>`}
-    ${command && html`<${Command} text=${command} />`}
-  <//>`;
+    isFailedDeployment || Summary.Text.includes("its deployment has failed") ? (
+      <Action onClick={() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job</Action>
+    ) : (
+      canEvaluate && <Action onClick={() => tryAgain(job)}>Try again now</Action>
+    );
+  const actions = (
+    <>
+      <Remedy job={job} cause={Cause} command={groups?.some(needsRetry) ? "" : Summary.Command} />
+      {Cause && (
+        <>
+          {Cause.Task && (
+            <a class="button" href={logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>
+              Log of {Cause.Task}
+            </a>
+          )}
+          <a class="button" href={allocationLink(Cause.Allocation)}>
+            Allocation {short(Cause.Allocation)}
+          </a>
+        </>
+      )}
+      {retry}
+    </>
+  );
+  return (
+    <Notice tone={tone} title={title || sentence} actions={(Cause || tone === "warn" || tone === "bad") && actions}>
+      {title && <p>{sentence}</p>}
+      {Cause && !Summary.Text.includes(Cause.Text) && <p>{Cause.Text}</p>}
+      {isFailedDeployment && (
+        <p>A deployment stays failed, also if its tasks recover. The next version of the job begins a new one.</p>
+      )}
+      {Summary.Until && (
+        <p>
+          {nextStep(Summary.Code)} <Time at={Summary.Until} />
+        </p>
+      )}
+      {command && <Command text={command} />}
+    </Notice>
+  );
 }
 
 /** @param {{exclusion: ExcludedNodes, all: number}} props */
 function Exclusion({ exclusion: { Reason, Nodes, Examples }, all }) {
-  const line = html`<${Bar} value=${Nodes} max=${all} tone="warn">${count(Nodes, "node")}<//><span>${Reason}</span>`;
-  if (!Examples?.length) return html`<p class="job-reason">${line}</p>`;
-  return html`<details>
-    <summary class="job-reason">${line}</summary>
-    <div class="row job-examples">
-      ${Examples.map((it) => html`<a key=${it.ID} class="button small" href=${nodeLink(it.ID)}>${it.Name}</a>`)}
-      ${Nodes > Examples.length && html`<span class="muted">and ${number(Nodes - Examples.length)} more</span>`}
-    </div>
-  </details>`;
+  const line = (
+    <>
+      <Bar value={Nodes} max={all} tone="warn">
+        {count(Nodes, "node")}
+      </Bar>
+      <span>{Reason}</span>
+    </>
+  );
+  if (!Examples?.length) return <p class="job-reason">{line}</p>;
+  return (
+    <details>
+      <summary class="job-reason">{line}</summary>
+      <div class="row job-examples">
+        {Examples.map((it) => (
+          <a key={it.ID} class="button small" href={nodeLink(it.ID)}>
+            {it.Name}
+          </a>
+        ))}
+        {Nodes > Examples.length && <span class="muted">and {number(Nodes - Examples.length)} more</span>}
+      </div>
+    </details>
+  );
 }
 
 /** @param {{job: Job, group: GroupReasons}} props */
 function NotPlaced({ job, group: { Name, Excluded, NearMisses } }) {
   const tasks = job.TaskGroups.find((it) => it.Name === Name)?.Tasks ?? [];
   const all = (Excluded ?? []).reduce((sum, it) => sum + it.Nodes, 0);
-  return html`<${Section} title="Why ${Name} is not placed" aside=${html`<a href=${link(["clients"])}>Nodes</a>`}>
-    <div class="card padded stack">
-      ${Excluded?.map((it) => html`<${Exclusion} key=${it.Reason} exclusion=${it} all=${all} />`)}
-      <p class="muted">Its tasks ask for: ${tasks.map((it) => `${it.Name} ${cpuOf(it)} and ${mebibytes(it.Resources.MemoryMB)}`).join("; ")}.</p>
-      ${NearMisses?.map((it) => html`<p><strong>Nearest miss:</strong> it would fit on ${count(it.Nodes, "node")} ${it.Change}.</p>`)}
-    </div>
-  <//>`;
+  return (
+    <Section title={`Why ${Name} is not placed`} aside={<a href={link(["clients"])}>Nodes</a>}>
+      <div class="card padded stack">
+        {Excluded?.map((it) => (
+          <Exclusion key={it.Reason} exclusion={it} all={all} />
+        ))}
+        <p class="muted">
+          Its tasks ask for:{" "}
+          {tasks.map((it) => `${it.Name} ${cpuOf(it)} and ${mebibytes(it.Resources.MemoryMB)}`).join("; ")}.
+        </p>
+        {NearMisses?.map((it) => (
+          <p>
+            <strong>Nearest miss:</strong> it would fit on {count(it.Nodes, "node")} {it.Change}.
+          </p>
+        ))}
+      </div>
+    </Section>
+  );
 }
 
 /** @type {(group: DeploymentState) => boolean} */
@@ -126,13 +173,16 @@ const ROLLOUT = [
   { title: "Group", cell: ([name]) => name },
   {
     title: "Healthy",
-    cell: ([, it]) =>
-      html`<${Bar} value=${it.HealthyAllocs} max=${it.DesiredTotal} tone="good">${it.HealthyAllocs} / ${it.DesiredTotal}<//>`,
+    cell: ([, it]) => (
+      <Bar value={it.HealthyAllocs} max={it.DesiredTotal} tone="good">
+        {it.HealthyAllocs} / {it.DesiredTotal}
+      </Bar>
+    ),
   },
   { title: "Placed", cell: ([, it]) => it.PlacedAllocs },
   {
     title: "Unhealthy",
-    cell: ([, it]) => html`<span class=${it.UnhealthyAllocs ? "toned bad" : "muted"}>${it.UnhealthyAllocs}</span>`,
+    cell: ([, it]) => <span class={it.UnhealthyAllocs ? "toned bad" : "muted"}>{it.UnhealthyAllocs}</span>,
   },
   {
     title: "Canaries",
@@ -146,9 +196,13 @@ const ROLLOUT = [
   {
     title: "Deadline",
     cell: ([, it]) =>
-      it.WaitsForDependencies
-        ? html`<${State} of="waits for dependencies" tone="idle" icon="ahead" />`
-        : html`<${Time} at=${it.HealthyAllocs < (hasCanaries(it) ? it.DesiredCanaries : it.DesiredTotal) ? it.RequireProgressBy : 0} />`,
+      it.WaitsForDependencies ? (
+        <State of="waits for dependencies" tone="idle" icon="ahead" />
+      ) : (
+        <Time
+          at={it.HealthyAllocs < (hasCanaries(it) ? it.DesiredCanaries : it.DesiredTotal) ? it.RequireProgressBy : 0}
+        />
+      ),
   },
   { title: "On failure", kind: "minor", cell: ([, it]) => (it.AutoRevert ? "reverts the job" : "no revert") },
 ];
@@ -160,32 +214,73 @@ function Rollouts({ job, why }) {
   if (!it || it.JobVersion !== job.Version || !/running|paused|failed/.test(it.Status)) return null;
   // An analysis promotes by itself, and a user who does it skips the remaining steps.
   const isAnalysed = Object.values(it.TaskGroups).some((group) => group.Analysis);
-  const aside = html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />
-    ${
-      it.Status === "failed"
-        ? job.Version > 0 && html`<a class="button" href=${jobLink(job, "versions")}>Earlier versions</a>`
-        : html`${Object.values(it.TaskGroups).some(canPromote) && html`<${Action} kind=${isAnalysed ? undefined : "primary"} onClick=${() => promote(it)}>Promote<//>`}
-          <${Action} onClick=${() => pause(it)}>${it.Status === "paused" ? "Resume" : "Pause"}<//>
-          <${Action} kind="danger" onClick=${() => fail(it)}>Fail<//>`
-    }`;
-  return html`<${Section} title="Deployment of version ${it.JobVersion}" aside=${aside}>
-    <${Table} label="Progress by group" columns=${ROLLOUT} rows=${Object.entries(it.TaskGroups)} rowKey=${(/** @type {[string]} */ [name]) => name} />
-    ${Object.entries(it.TaskGroups).map(
-      ([name, { Stages: stages }]) =>
-        !!stages?.length && html`<h3>Stages of ${name}</h3><${Stages} label="Stages of ${name}" stages=${stages} />`,
-    )}
-    ${why?.FailingDeployment && html`<p class="muted">${why.FailingDeployment.Text}.</p>`}
-  <//>
-  <${Analyses} deployment=${it} />
-  ${it.Status !== "failed" && Object.values(it.TaskGroups).some(canPromote) && html`<${CanaryTraffic} job=${job} deployment=${it} />`}`;
+  const aside = (
+    <>
+      <State of={it.Status} tone={it.Status === "running" ? "busy" : undefined} />
+      {it.Status === "failed" ? (
+        job.Version > 0 && (
+          <a class="button" href={jobLink(job, "versions")}>
+            Earlier versions
+          </a>
+        )
+      ) : (
+        <>
+          {Object.values(it.TaskGroups).some(canPromote) && (
+            <Action kind={isAnalysed ? undefined : "primary"} onClick={() => promote(it)}>
+              Promote
+            </Action>
+          )}
+          <Action onClick={() => pause(it)}>{it.Status === "paused" ? "Resume" : "Pause"}</Action>
+          <Action kind="danger" onClick={() => fail(it)}>
+            Fail
+          </Action>
+        </>
+      )}
+    </>
+  );
+  return (
+    <>
+      <Section title={`Deployment of version ${it.JobVersion}`} aside={aside}>
+        <Table
+          label="Progress by group"
+          columns={ROLLOUT}
+          rows={Object.entries(it.TaskGroups)}
+          rowKey={([name]) => name}
+        />
+        {Object.entries(it.TaskGroups).map(
+          ([name, { Stages: stages }]) =>
+            !!stages?.length && (
+              <>
+                <h3>Stages of {name}</h3>
+                <Stages label={`Stages of ${name}`} stages={stages} />
+              </>
+            ),
+        )}
+        {why?.FailingDeployment && <p class="muted">{why.FailingDeployment.Text}.</p>}
+      </Section>
+      <Analyses deployment={it} />
+      {it.Status !== "failed" && Object.values(it.TaskGroups).some(canPromote) && (
+        <CanaryTraffic job={job} deployment={it} />
+      )}
+    </>
+  );
 }
+
+/** @type {(entry: [string, string]) => Fact} */
+const metaFact = ([name, value]) => [`meta.${name}`, value];
 
 /** @param {{job: Job}} props */
 function About({ job: { UI, Name, ID, NodePool, Datacenters, Priority, Meta } }) {
   const links = UI?.Links?.map(({ Label, Url }) =>
-    externalLink(Url)
-      ? html`<a href=${Url} target="_blank" rel="noopener noreferrer">${Label} ↗</a>`
-      : html`<span>${Label}: ${Url}</span>`,
+    externalLink(Url) ? (
+      <a href={Url} target="_blank" rel="noopener noreferrer">
+        {Label} ↗
+      </a>
+    ) : (
+      <span>
+        {Label}: {Url}
+      </span>
+    ),
   );
   const facts = {
     Name: Name !== ID && Name,
@@ -193,10 +288,12 @@ function About({ job: { UI, Name, ID, NodePool, Datacenters, Priority, Meta } })
     Datacenters: Datacenters?.join(", "),
     Priority,
   };
-  return html`<${Section} title="About" aside=${links}>
-    ${UI?.Description && html`<p class="job-text">${UI.Description.trim()}</p>`}
-    <${Facts} facts=${[...Object.entries(facts), ...Object.entries(Meta ?? {}).map(([name, value]) => [`meta.${name}`, value])]} />
-  <//>`;
+  return (
+    <Section title="About" aside={links}>
+      {UI?.Description && <p class="job-text">{UI.Description.trim()}</p>}
+      <Facts facts={[...Object.entries(facts), ...Object.entries(Meta ?? {}).map(metaFact)]} />
+    </Section>
+  );
 }
 
 /** @param {{job: Job, why?: JobReasons, tab: string}} props */
@@ -206,39 +303,65 @@ export function Overview({ job, why, tab }) {
     [],
   );
   const command = `orch job ${job.Periodic ? "periodic force" : "dispatch"} -namespace=${job.Namespace} ${job.ID}`;
-  const noRuns = html`<${Empty} title="No runs"><p>Ended runs are removed after a while. To start one:</p><${Command} text=${command} /><//>`;
+  const noRuns = (
+    <Empty title="No runs">
+      <p>Ended runs are removed after a while. To start one:</p>
+      <Command text={command} />
+    </Empty>
+  );
   const routes = useRoutes(job);
   // A node without a server knows the job, but not its state.
-  if (!why) return isCutOff.value && html`<${About} job=${job} />`;
-  const reverted =
-    why.Revert &&
-    html`<a class="button" href=${jobLink(job, "versions") + queryOf({ version: job.Version - 1 })}>Show the change</a>`;
+  if (!why) return isCutOff.value && <About job={job} />;
+  const reverted = why.Revert && (
+    <a class="button" href={jobLink(job, "versions") + queryOf({ version: job.Version - 1 })}>
+      Show the change
+    </a>
+  );
   // A graph whose groups all have what they wait for does not change any more.
   const isSettled =
     job.Type !== "batch" && !why.Groups?.some((it) => /^(waiting|pending|failed|skipped)$/.test(it.Stage ?? ""));
-  const dependencies = html`<${Dependencies} job=${job} why=${why} />`;
-  return html`${why.Summary.Text && html`<${Summary} job=${job} why=${why} />`}
-    ${why.Revert && html`<${Notice} tone="warn" title="A deployment failed and was reverted" actions=${reverted}><p><${Sentence} text=${why.Revert.Text} /></p><//>`}
-    <${Application} job=${job} why=${why} routes=${routes} />
-    ${why.Groups?.map((group) => !!group.Excluded?.length && html`<${NotPlaced} key=${group.Name} job=${job} group=${group} />`)}
-    ${
-      isTemplate(job)
-        ? html`<${Section} title="Runs">
-          <div class="stack job-runs"><${JobList} params=${{ namespace: job.Namespace, parent: job.ID }} sort="changed" empty=${noRuns} /></div>
-        <//>`
-        : html`${!isSettled && dependencies}<${Rollouts} job=${job} why=${why} /><${RevertedAnalyses} job=${job} />`
-    }
-    <${JobHistory} job=${job} why=${why} routes=${routes} />
-    ${
-      !isTemplate(job) &&
-      html`${!job.Stop && job.TaskGroups.some((it) => it.Scaling?.Policy?.check) && html`<${Autoscaling} job=${job} />`}
-        <${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>
-        ${isSettled && dependencies}`
-    }
-    ${!job.Stop && html`<${Sizes} key=${job.Version} job=${job} />`}
-    <${TaskActions} job=${job} />
-    ${!isTemplate(job) && html`<${Events} job=${job} />`}
-    <${About} job=${job} />`;
+  const dependencies = <Dependencies job={job} why={why} />;
+  return (
+    <>
+      {why.Summary.Text && <Summary job={job} why={why} />}
+      {why.Revert && (
+        <Notice tone="warn" title="A deployment failed and was reverted" actions={reverted}>
+          <p>
+            <Sentence text={why.Revert.Text} />
+          </p>
+        </Notice>
+      )}
+      <Application job={job} why={why} routes={routes} />
+      {why.Groups?.map((group) => !!group.Excluded?.length && <NotPlaced key={group.Name} job={job} group={group} />)}
+      {isTemplate(job) ? (
+        <Section title="Runs">
+          <div class="stack job-runs">
+            <JobList params={{ namespace: job.Namespace, parent: job.ID }} sort="changed" empty={noRuns} />
+          </div>
+        </Section>
+      ) : (
+        <>
+          {!isSettled && dependencies}
+          <Rollouts job={job} why={why} />
+          <RevertedAnalyses job={job} />
+        </>
+      )}
+      <JobHistory job={job} why={why} routes={routes} />
+      {!isTemplate(job) && (
+        <>
+          {!job.Stop && job.TaskGroups.some((it) => it.Scaling?.Policy?.check) && <Autoscaling job={job} />}
+          <Section title="Groups">
+            <Groups job={job} why={why} groups={job.TaskGroups} />
+          </Section>
+          {isSettled && dependencies}
+        </>
+      )}
+      {!job.Stop && <Sizes key={job.Version} job={job} />}
+      <TaskActions job={job} />
+      {!isTemplate(job) && <Events job={job} />}
+      <About job={job} />
+    </>
+  );
 }
 
 const MAX_CELLS = 500;
@@ -283,13 +406,20 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
     const [classes, words] = counted(it, 1);
     const label = `${it.Name} on ${it.NodeName}: ${words}`;
     // The keyboard reaches allocations through the group's list, and need not pass hundreds of cells.
-    return html`<a key=${it.ID} class="job-cell ${classes}" href=${allocationLink(it.ID)} tabindex="-1" title=${label} aria-label=${label} />`;
+    return (
+      <a
+        key={it.ID}
+        class={`job-cell ${classes}`}
+        href={allocationLink(it.ID)}
+        tabindex={-1}
+        title={label}
+        aria-label={label}
+      />
+    );
   });
   if (isLarge) for (const it of Counts ?? []) counted(it, it.Count);
   if (allocations)
-    cells.push(
-      ...Array.from({ length: Unplaced }, () => html`<span class="job-cell warn unplaced" title="Not placed" />`),
-    );
+    cells.push(...Array.from({ length: Unplaced }, () => <span class="job-cell warn unplaced" title="Not placed" />));
   legend.set("not placed", ["warn unplaced", Unplaced]);
   const entries = [...legend].filter(([, [, amount]]) => amount);
   const isShownAbove = (/** @type {string} */ text) =>
@@ -297,28 +427,52 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
   const others = (Reasons ?? []).filter(
     ({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text),
   );
-  return html`<div class="card padded stack" data-row>
-    <div class="job-group">
-      <h3><a href=${groupLink(job, group.Name)}>${group.Name}</a></h3>
-      <span class="muted">${group.Tasks.map((task) => `${task.Name} (${program(task) || task.Driver})`).join(", ")}</span>
-      ${Desired > 0 && !isDone && html`<${Bar} value=${Running} max=${Desired} tone="good">${number(Running)} / ${number(Desired)} running<//>`}
-      ${!job.Stop && !job.ParentID && html`<${Action} small label="Scale ${group.Name}" onClick=${() => scale(job, group)}>Scale<//>`}
+  return (
+    <div class="card padded stack" data-row>
+      <div class="job-group">
+        <h3>
+          <a href={groupLink(job, group.Name)}>{group.Name}</a>
+        </h3>
+        <span class="muted">
+          {group.Tasks.map((task) => `${task.Name} (${program(task) || task.Driver})`).join(", ")}
+        </span>
+        {Desired > 0 && !isDone && (
+          <Bar value={Running} max={Desired} tone="good">
+            {number(Running)} / {number(Desired)} running
+          </Bar>
+        )}
+        {!job.Stop && !job.ParentID && (
+          <Action small label={`Scale ${group.Name}`} onClick={() => scale(job, group)}>
+            Scale
+          </Action>
+        )}
+      </div>
+      {cells.length > 0 && <div class="job-cells">{cells}</div>}
+      {isLarge && entries.length > 0 && (
+        <div class="job-shares">
+          {entries.map(([, [classes, flexGrow]]) => (
+            <i class={`job-cell ${classes}`} style={{ flexGrow }} />
+          ))}
+        </div>
+      )}
+      {entries.length > 0 && (
+        <p class="job-legend muted">
+          {entries.map(([words, [classes, amount]]) => (
+            <span>
+              <i class={`job-cell ${classes}`} />
+              {number(amount)} {words}
+            </span>
+          ))}
+        </p>
+      )}
+      {others.slice(0, MAX_REASONS).map((it) => (
+        <p>
+          <Sentence text={it.Text} />
+        </p>
+      ))}
+      {others.length > MAX_REASONS && <p class="muted">And {count(others.length - MAX_REASONS, "other reason")}.</p>}
     </div>
-    ${cells.length > 0 && html`<div class="job-cells">${cells}</div>`}
-    ${
-      isLarge &&
-      entries.length > 0 &&
-      html`<div class="job-shares">${entries.map(([, [classes, flexGrow]]) => html`<i class="job-cell ${classes}" style=${{ flexGrow }} />`)}</div>`
-    }
-    ${
-      entries.length > 0 &&
-      html`<p class="job-legend muted">
-      ${entries.map(([words, [classes, amount]]) => html`<span><i class="job-cell ${classes}" />${number(amount)} ${words}</span>`)}
-    </p>`
-    }
-    ${others.slice(0, MAX_REASONS).map((it) => html`<p><${Sentence} text=${it.Text} /></p>`)}
-    ${others.length > MAX_REASONS && html`<p class="muted">And ${count(others.length - MAX_REASONS, "other reason")}.</p>`}
-  </div>`;
+  );
 }
 
 /** @param {{job: Job, why: JobReasons, groups: TaskGroup[]}} props */
@@ -338,14 +492,18 @@ function Groups({ job, why, groups }) {
     per_page: 2 * MAX_CELLS,
   });
   const shared = { job, why, allocations: allocations.data, isLarge };
-  return groups.map((it) => html`<${GroupCard} key=${it.Name} group=${it} ...${shared} />`);
+  return groups.map((it) => <GroupCard key={it.Name} group={it} {...shared} />);
 }
 
 /** @type {Column<Task>[]} */
 const TASKS = [
   {
     title: "Task",
-    cell: (it) => html`${it.Name} ${it.Lifecycle && html`<span class="tag">${it.Lifecycle.Hook}</span>`}`,
+    cell: (it) => (
+      <>
+        {it.Name} {it.Lifecycle && <span class="tag">{it.Lifecycle.Hook}</span>}
+      </>
+    ),
   },
   { title: "Driver", cell: (it) => it.Driver },
   { title: "Runs", kind: "wide", cell: program },
@@ -355,7 +513,7 @@ const TASKS = [
 
 /** @type {Column<ScalingEvent>[]} */
 const EVENTS = [
-  { title: "When", cell: (it) => html`<${Time} at=${it.Time} />` },
+  { title: "When", cell: (it) => <Time at={it.Time} /> },
   { title: "Count", cell: (it) => it.Count !== null && `${it.PreviousCount} → ${it.Count}` },
   { title: "Message", kind: "wide", cell: (it) => it.Message },
 ];
@@ -364,21 +522,38 @@ const EVENTS = [
 export function GroupPage({ job, why, group }) {
   const { data } = useJob(job, "/scale", "Job");
   const events = data?.TaskGroups[group.Name]?.Events;
+  /** @type {Fact[]} */
   const volumes = Object.entries(group.Volumes ?? {}).map(([name, it]) => [
     name,
     it.Source + (it.ReadOnly ? ", read-only" : ""),
   ]);
-  return html`<${Section} title="Group ${group.Name}">
-      ${why && html`<${Groups} job=${job} why=${why} groups=${[group]} />`}
-      <${Table} label="Tasks" columns=${TASKS} rows=${group.Tasks} rowKey=${(/** @type {Task} */ it) => it.Name} />
-    <//>
-    ${why && html`<${JobHistory} job=${job} why=${why} group=${group} />`}
-    ${!isTemplate(job) && html`<${Section} title="Allocations"><${Allocations} job=${job} only="TaskGroup == ${quote(group.Name)}" /><//>`}
-    ${volumes.length > 0 && html`<${Section} title="Volumes"><${Facts} facts=${volumes} /><//>`}
-    ${
-      !!events?.length &&
-      html`<${Section} title="Scaling">
-      <${Table} label="Scaling events" columns=${EVENTS} rows=${events} rowKey=${(/** @type {ScalingEvent} */ it) => it.CreateIndex} />
-    <//>`
-    }`;
+  return (
+    <>
+      <Section title={`Group ${group.Name}`}>
+        {why && <Groups job={job} why={why} groups={[group]} />}
+        <Table label="Tasks" columns={TASKS} rows={group.Tasks} rowKey={(/** @type {Task} */ it) => it.Name} />
+      </Section>
+      {why && <JobHistory job={job} why={why} group={group} />}
+      {!isTemplate(job) && (
+        <Section title="Allocations">
+          <Allocations job={job} only={`TaskGroup == ${quote(group.Name)}`} />
+        </Section>
+      )}
+      {volumes.length > 0 && (
+        <Section title="Volumes">
+          <Facts facts={volumes} />
+        </Section>
+      )}
+      {!!events?.length && (
+        <Section title="Scaling">
+          <Table
+            label="Scaling events"
+            columns={EVENTS}
+            rows={events}
+            rowKey={(/** @type {ScalingEvent} */ it) => String(it.CreateIndex)}
+          />
+        </Section>
+      )}
+    </>
+  );
 }

@@ -3,7 +3,6 @@ import { jobLink, link, logsLink, param, settings, splitNamespace } from "../../
 import { path } from "../../core/api.js";
 import { Action, Empty, Page, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { PartOfApp } from "../apps/parts.js";
 import { Origin } from "../sources/parts.js";
 import { dispatch, purge, restart, runNow, start, stop } from "./actions.js";
@@ -12,6 +11,8 @@ import { lazy } from "./lazy.js";
 import { GroupPage, Overview } from "./overview.js";
 import { Allocations, Deployments, Evaluations, Services, Variables } from "./lists.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Link} from "../../core/parts.js" */
 /** @import {Job, JobReasons} from "../../core/api_types.js" */
 
 const TABS = new Map(
@@ -29,7 +30,7 @@ const TABS = new Map(
   }),
 );
 
-/** @type {(job: Job, name: string) => string[][]} `name` is the job in the present address. */
+/** @type {(job: Job, name: string) => Link[]} `name` is the job in the present address. */
 function tabsOf(job, name) {
   const hasServices = job.TaskGroups.some((group) => [group, ...group.Tasks].some((it) => it.Services?.length));
   const runs = !isTemplate(job);
@@ -46,33 +47,55 @@ function tabsOf(job, name) {
   const to = (/** @type {string[]} */ ...tab) => link(["jobs", name, ...tab], { namespace: param("namespace") });
   return [
     ["Overview", to()],
-    ...Object.entries(shown).flatMap(([title, isShown]) => (isShown ? [[title, to(title.toLowerCase())]] : [])),
+    ...Object.entries(shown)
+      .filter(([, isShown]) => isShown)
+      .map(([title]) => /** @type {Link} */ ([title, to(title.toLowerCase())])),
   ];
 }
 
-/** @type {(job: Job, why?: JobReasons) => unknown} */
+/** @type {(job: Job, why?: JobReasons) => Children} */
 function actions(job, why) {
   const runs = why?.Groups?.some((it) => it.Running);
-  return html`<a class="button" data-key="l" href=${logsLink(job)}>Log</a>
-    ${
-      runs &&
-      !settings.readOnly &&
-      html`<a class="button" data-key="e" href=${link(["exec", job.ID], { namespace: job.Namespace })}>Shell</a>
-      <${Action} onClick=${() => restart([job])}>Restart<//>`
-    }
-    ${
-      job.Stop
-        ? html`<${Action} kind="primary" onClick=${() => start(job)}>Start<//>`
-        : isTemplate(job) &&
-          (job.ParameterizedJob && !job.Dispatched
-            ? html`<${Action} kind="primary" onClick=${() => dispatch(job)}>Dispatch<//>`
-            : html`<${Action} kind="primary" onClick=${() => runNow(job)}>Run now<//>`)
-    }
-    ${
-      job.Stop || (job.Status === "dead" && job.Type.endsWith("batch"))
-        ? html`<${Action} kind="danger" onClick=${() => purge(job)}>Purge<//>`
-        : html`<${Action} kind="danger" onClick=${() => stop([job])}>Stop<//>`
-    }`;
+  return (
+    <>
+      <a class="button" data-key="l" href={logsLink(job)}>
+        Log
+      </a>
+      {runs && !settings.readOnly && (
+        <>
+          <a class="button" data-key="e" href={link(["exec", job.ID], { namespace: job.Namespace })}>
+            Shell
+          </a>
+          <Action onClick={() => restart([job])}>Restart</Action>
+        </>
+      )}
+      {job.Stop ? (
+        <Action kind="primary" onClick={() => start(job)}>
+          Start
+        </Action>
+      ) : (
+        isTemplate(job) &&
+        (job.ParameterizedJob && !job.Dispatched ? (
+          <Action kind="primary" onClick={() => dispatch(job)}>
+            Dispatch
+          </Action>
+        ) : (
+          <Action kind="primary" onClick={() => runNow(job)}>
+            Run now
+          </Action>
+        ))
+      )}
+      {job.Stop || (job.Status === "dead" && job.Type.endsWith("batch")) ? (
+        <Action kind="danger" onClick={() => purge(job)}>
+          Purge
+        </Action>
+      ) : (
+        <Action kind="danger" onClick={() => stop([job])}>
+          Stop
+        </Action>
+      )}
+    </>
+  );
 }
 
 /** @param {{job: string, tab: string}} props */
@@ -89,27 +112,54 @@ export default function JobPage({ job: name, tab }) {
     watch,
   });
   const job = read.data;
-  const crumbs = [
-    ["Jobs", link(["jobs"])],
-    ...(job?.ParentID ? [[job.ParentID, jobLink({ ...key, ID: job.ParentID })]] : []),
-  ];
-  const keptLog = read.error?.status === 404 && html`<a class="button" data-key="l" href=${logsLink(key)}>Kept log</a>`;
+  /** @type {Link[]} */
+  const crumbs = [["Jobs", link(["jobs"])]];
+  if (job?.ParentID) crumbs.push([job.ParentID, jobLink({ ...key, ID: job.ParentID })]);
+  const keptLog = read.error?.status === 404 && (
+    <a class="button" data-key="l" href={logsLink(key)}>
+      Kept log
+    </a>
+  );
   if (!job)
-    return html`<${Page} title=${key.ID} crumbs=${crumbs} actions=${keptLog}>${loaded(read, "the job", () => null)}<//>`;
+    return (
+      <Page title={key.ID} crumbs={crumbs} actions={keptLog}>
+        {loaded(read, "the job", () => null)}
+      </Page>
+    );
 
   const [first = "", ...rest] = tab.split("/");
   const group = job.TaskGroups.find((it) => it.Name === tab);
-  const Tab = TABS.get(first) ?? (group && GroupPage);
+  const Tab = TABS.get(first);
   const kind = [job.Periodic && "periodic", job.ParameterizedJob && !job.Dispatched && "parameterized", job.Type]
     .filter(Boolean)
     .join(" ");
-  const note = html`${kind} job in ${job.Namespace} · version ${job.Version}, submitted <${Time} at=${job.SubmitTime} /><${Origin} job=${job} /><${PartOfApp} job=${job} />`;
-  return html`<${Page} title=${job.ID} state=${why?.Health ?? undefined} crumbs=${crumbs} note=${note}
-    actions=${actions(job, why)} tabs=${tabsOf(job, name)}>
-    ${
-      Tab
-        ? html`<${Tab} job=${job} why=${why} group=${group} tab=${first} rest=${rest.join("/")} />`
-        : html`<${Empty} title="The job has no group ${tab}"><a class="button" href=${jobLink(job)}>Show its groups</a><//>`
-    }
-  <//>`;
+  const note = (
+    <>
+      {kind} job in {job.Namespace} · version {job.Version}, submitted <Time at={job.SubmitTime} />
+      <Origin job={job} />
+      <PartOfApp job={job} />
+    </>
+  );
+  return (
+    <Page
+      title={job.ID}
+      state={why?.Health ?? undefined}
+      crumbs={crumbs}
+      note={note}
+      actions={actions(job, why)}
+      tabs={tabsOf(job, name)}
+    >
+      {Tab ? (
+        <Tab job={job} why={why} tab={first} rest={rest.join("/")} />
+      ) : group ? (
+        <GroupPage job={job} why={why} group={group} />
+      ) : (
+        <Empty title={`The job has no group ${tab}`}>
+          <a class="button" href={jobLink(job)}>
+            Show its groups
+          </a>
+        </Empty>
+      )}
+    </Page>
+  );
 }

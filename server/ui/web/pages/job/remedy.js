@@ -4,7 +4,6 @@ import { get, path } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { mebibytes } from "../../core/format.js";
 import { Action } from "../../core/parts.js";
-import { html } from "../../lib/core.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { retry } from "./actions.js";
 import { exactJob, getJob, putJob } from "./api.js";
@@ -36,10 +35,19 @@ async function setMemory(key, cause, memory) {
 const raiseMemory = (job, cause, memory) =>
   ask({
     title: `Give ${cause.Task} more memory?`,
-    body: html`<label class="field"><span>Memory in MiB</span>
-        <input name="memory" type="number" required min=${(cause.MemoryLimitMB ?? 0) + 1} defaultValue=${memory} /></label>
-      <p>This makes a new version of the job. Change its <code>resources</code> in your job file too, or the next run of that file undoes it.</p>
-      <${OwnedByGit} job=${job} />`,
+    body: (
+      <>
+        <label class="field">
+          <span>Memory in MiB</span>
+          <input name="memory" type="number" required min={(cause.MemoryLimitMB ?? 0) + 1} defaultValue={memory} />
+        </label>
+        <p>
+          This makes a new version of the job. Change its <code>resources</code> in your job file too, or the next run
+          of that file undoes it.
+        </p>
+        <OwnedByGit job={job} />
+      </>
+    ),
     action: "Raise",
     run: (form) => setMemory(job, cause, Number(form.get("memory"))).then(() => "A new version was submitted"),
   });
@@ -48,14 +56,25 @@ const raiseMemory = (job, cause, memory) =>
 export default function Remedy({ job, cause, command, small }) {
   if (cause?.MissingVariable && !settings.readOnly) {
     const href = link(["variables", "new"], { path: cause.MissingVariable, namespace: job.Namespace });
-    return html`<a class="button primary ${small ? "small" : ""}" href=${href}>Create the variable</a>`;
+    return (
+      <a class={`button primary ${small ? "small" : ""}`} href={href}>
+        Create the variable
+      </a>
+    );
   }
   if (cause?.MemoryLimitMB) {
     const memory = raised(cause.MemoryLimitMB);
-    return html`<${Action} kind="primary" small=${small} onClick=${() => raiseMemory(job, cause, memory)}>Raise memory to ${mebibytes(memory)}<//>`;
+    return (
+      <Action kind="primary" small={small} onClick={() => raiseMemory(job, cause, memory)}>
+        Raise memory to {mebibytes(memory)}
+      </Action>
+    );
   }
   return (
-    command.startsWith("orch job retry") &&
-    html`<${Action} kind="primary" small=${small} onClick=${() => retry(job, [])}>Retry<//>`
+    command.startsWith("orch job retry") && (
+      <Action kind="primary" small={small} onClick={() => retry(job, [])}>
+        Retry
+      </Action>
+    )
   );
 }

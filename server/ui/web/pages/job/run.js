@@ -3,7 +3,7 @@ import { link, namespace, param, settings } from "../../core/address.js";
 import { note } from "../../core/dialog.js";
 import { Command, Empty, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useRef, useState } from "../../lib/core.js";
+import { useRef, useState } from "../../lib/core.js";
 import { Submit, drafts } from "./definition.js";
 import { Templates } from "./templates.js";
 
@@ -95,27 +95,46 @@ export default function Run() {
     setPicked(example ?? picked);
     setOwn(example ? undefined : it);
   };
-  /** @param {{target: HTMLInputElement}} event */
-  const upload = async ({ target }) => {
+  /** @param {{currentTarget: HTMLInputElement}} event */
+  const upload = async ({ currentTarget: target }) => {
     const chosen = target.files?.[0];
     if (chosen && chosen.size > MAX_FILE_BYTES) note(`${chosen.name} is larger than 1 MiB`);
     else if (chosen) setDraft({ ...draft, source: await chosen.text() });
     target.value = "";
   };
-  const tools = html`<span class="muted">Start from</span>
-    ${Object.entries(sources).map(
-      ([it, source]) => html`<button type="button" class="button" aria-pressed=${!own && it === name}
-        onClick=${() => setDraft({ source, variables: "" })}>${it}</button>`,
-    )}
-    <button type="button" class="button" onClick=${() => file.current?.click()}>Upload a file</button>
-    <input type="file" hidden ref=${file} onChange=${upload} />
-    <${Templates} source=${draft.source} namespace=${namespace().replace("*", "default")}
-      onPick=${(/** @type {string} */ source) => setDraft({ source, variables: "" })} />`;
-  return html`<${Page} title="Run a job" crumbs=${[["Jobs", link(["jobs"])]]} note="HCL or JSON. The plan shows what would happen.">
-    ${
-      settings.readOnly
-        ? html`<${Empty} title="This UI is read-only"><${Command} text="orch job run FILE" /><//>`
-        : (nodes.data || nodes.error) && html`<${Submit} draft=${draft} setDraft=${setDraft} tools=${tools} />`
-    }
-  <//>`;
+  const tools = (
+    <>
+      <span class="muted">Start from</span>
+      {Object.entries(sources).map(([it, source]) => (
+        <button
+          type="button"
+          class="button"
+          aria-pressed={!own && it === name}
+          onClick={() => setDraft({ source, variables: "" })}
+        >
+          {it}
+        </button>
+      ))}
+      <button type="button" class="button" onClick={() => file.current?.click()}>
+        Upload a file
+      </button>
+      <input type="file" hidden ref={file} onChange={upload} />
+      <Templates
+        source={draft.source}
+        namespace={namespace().replace("*", "default")}
+        onPick={(/** @type {string} */ source) => setDraft({ source, variables: "" })}
+      />
+    </>
+  );
+  return (
+    <Page title="Run a job" crumbs={[["Jobs", link(["jobs"])]]} note="HCL or JSON. The plan shows what would happen.">
+      {settings.readOnly ? (
+        <Empty title="This UI is read-only">
+          <Command text="orch job run FILE" />
+        </Empty>
+      ) : (
+        (nodes.data || nodes.error) && <Submit draft={draft} setDraft={setDraft} tools={tools} />
+      )}
+    </Page>
+  );
 }

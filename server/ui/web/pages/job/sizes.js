@@ -4,7 +4,6 @@ import { mebibytes, megahertz } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Action, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { confirm } from "./actions.js";
 
 /** @import {Job, TaskSize} from "../../core/api_types.js" */
@@ -40,7 +39,16 @@ function Choices({ job, size, reload }) {
       send("Dismiss"),
       "The recommendation was dismissed",
     );
-  return html`<${Action} small label="Apply ${what}" onClick=${apply}>Apply<//> <${Action} small label="Dismiss ${what}" onClick=${dismiss}>Dismiss<//>`;
+  return (
+    <>
+      <Action small label={`Apply ${what}`} onClick={apply}>
+        Apply
+      </Action>{" "}
+      <Action small label={`Dismiss ${what}`} onClick={dismiss}>
+        Dismiss
+      </Action>
+    </>
+  );
 }
 
 /** @param {{job: Job}} props */
@@ -55,15 +63,23 @@ export function Sizes({ job }) {
     {
       title: "Task",
       kind: "wide wrap",
-      cell: (it) =>
-        html`${it.Group} / ${it.Task}<p class="muted">${it.Hint || String(it.Recommendation?.Meta?.reason ?? "")}</p>`,
+      cell: (it) => (
+        <>
+          {it.Group} / {it.Task}
+          <p class="muted">{it.Hint || String(it.Recommendation?.Meta?.reason ?? "")}</p>
+        </>
+      ),
     },
     { title: "Resource", cell: resource },
     { title: "Reserved", kind: "number", cell: (it) => amount(it, it.Reserved) },
     { title: "Peak", kind: "number", cell: (it) => amount(it, peak(it.Stats ?? it.Recommendation?.Stats)) },
     { title: "Recommended", kind: "number", cell: (it) => amount(it, it.Recommendation?.Value) },
-    { title: "Actions", cell: (it) => html`<${Choices} job=${job} size=${it} reload=${reload} />` },
+    { title: "Actions", cell: (it) => <Choices job={job} size={it} reload={reload} /> },
   ];
   const rowKey = (/** @type {TaskSize} */ it) => [it.Group, it.Task, it.Resource].join("\n");
-  return html`<${Section} title="Task sizes"><${Table} label="Sizes of tasks" columns=${columns} rows=${data} rowKey=${rowKey} /><//>`;
+  return (
+    <Section title="Task sizes">
+      <Table label="Sizes of tasks" columns={columns} rows={data} rowKey={rowKey} />
+    </Section>
+  );
 }

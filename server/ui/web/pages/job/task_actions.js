@@ -5,7 +5,6 @@ import { ask } from "../../core/dialog.js";
 import { short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Action, Failure, Section } from "../../core/parts.js";
-import { html } from "../../lib/core.js";
 import { byName, getJob, isTemplate, useJob } from "./api.js";
 
 /** @import {AllocListStub, Job, JobAction} from "../../core/api_types.js" */
@@ -24,23 +23,35 @@ async function askToRun(job, action) {
   const found = await getJob(job, "/allocations", { filter, task_states: "false", per_page: MAX_CHOICES }).catch(
     (error) => error,
   );
-  if (found instanceof Error) return ask({ title, body: html`<${Failure} error=${found} />` });
-  if (!found.length) return ask({ title, body: html`<p>No allocation of ${action.TaskGroupName} runs.</p>` });
+  if (found instanceof Error) return ask({ title, body: <Failure error={found} /> });
+  if (!found.length) return ask({ title, body: <p>No allocation of {action.TaskGroupName} runs.</p> });
   found.sort(byName);
   ask({
     title,
-    body: html`<p>This runs a command in the task ${action.TaskName}:</p><pre class="card">${commandOf(action)}</pre>
-      <label class="field">Allocation<select name="allocation">
-        ${found.map((it) => html`<option value=${it.ID}>${short(it.ID)} · ${it.Name} · ${it.NodeName}</option>`)}
-        ${found.length > 1 && html`<option value="">These ${found.length}, one after the other</option>`}
-      </select></label>`,
+    body: (
+      <>
+        <p>This runs a command in the task {action.TaskName}:</p>
+        <pre class="card">{commandOf(action)}</pre>
+        <label class="field">
+          Allocation
+          <select name="allocation">
+            {found.map((it) => (
+              <option value={it.ID}>
+                {short(it.ID)} · {it.Name} · {it.NodeName}
+              </option>
+            ))}
+            {found.length > 1 && <option value="">These {found.length}, one after the other</option>}
+          </select>
+        </label>
+      </>
+    ),
     action: "Run",
     run: async (form) => {
       const { ActionOutput } = await import("../exec/action.js");
       const allocations = found.filter((it) => [it.ID, ""].includes(String(form.get("allocation"))));
       ask({
         title: `Output of ${action.Name}`,
-        body: html`<${ActionOutput} job=${job} action=${action} allocations=${allocations} />`,
+        body: <ActionOutput job={job} action={action} allocations={allocations} />,
       });
     },
   });
@@ -52,18 +63,30 @@ export function TaskActions({ job }) {
   /** @type {import("../../core/list.js").Column<JobAction>[]} */
   const columns = [
     { title: "Action", cell: (it) => it.Name },
-    { title: "Group and task", cell: (it) => html`${it.TaskGroupName} <span class="muted">${it.TaskName}</span>` },
-    { title: "Command", kind: "wide", cell: (it) => html`<code title=${commandOf(it)}>${commandOf(it)}</code>` },
+    {
+      title: "Group and task",
+      cell: (it) => (
+        <>
+          {it.TaskGroupName} <span class="muted">{it.TaskName}</span>
+        </>
+      ),
+    },
+    { title: "Command", kind: "wide", cell: (it) => <code title={commandOf(it)}>{commandOf(it)}</code> },
     {
       title: "Run",
       kind: "actions",
-      cell: (it) => html`<${Action} small label="Run ${it.Name}" onClick=${() => askToRun(job, it)}>Run<//>`,
+      cell: (it) => (
+        <Action small label={`Run ${it.Name}`} onClick={() => askToRun(job, it)}>
+          Run
+        </Action>
+      ),
     },
   ];
   return (
-    !!data?.length &&
-    html`<${Section} title="Actions">
-    <${Table} label="Actions of tasks" columns=${columns} rows=${data} rowKey=${JSON.stringify} />
-  <//>`
+    !!data?.length && (
+      <Section title="Actions">
+        <Table label="Actions of tasks" columns={columns} rows={data} rowKey={JSON.stringify} />
+      </Section>
+    )
   );
 }

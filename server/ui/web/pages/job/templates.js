@@ -4,7 +4,7 @@ import { get, put } from "../../core/api.js";
 import { ask, note } from "../../core/dialog.js";
 import { Action } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useEffect } from "../../lib/core.js";
+import { useEffect } from "../../lib/core.js";
 import { entered, Field } from "../cluster/parts.js";
 import { variableRoute } from "../variables/shared.js";
 
@@ -14,10 +14,19 @@ const FOLDER = "nomad/job-templates/";
 const save = (source, namespace) =>
   ask({
     title: "Save the text as a template",
-    body: html`<p>It becomes a variable below <code>${FOLDER}</code> in the namespace ${namespace}.</p>
-    <${Field} label="Name" name="name" required pattern="[\\w~\\-]+" hint="Letters, digits, - _ ~" />
-    <${Field} label="Description" name="description" />
-    <label class="choice"><input type="checkbox" name="replace" />Replace a template of this name</label>`,
+    body: (
+      <>
+        <p>
+          It becomes a variable below <code>{FOLDER}</code> in the namespace {namespace}.
+        </p>
+        <Field label="Name" name="name" required pattern="[\w~\-]+" hint="Letters, digits, - _ ~" />
+        <Field label="Description" name="description" />
+        <label class="choice">
+          <input type="checkbox" name="replace" />
+          Replace a template of this name
+        </label>
+      </>
+    ),
     action: "Save",
     run: async (form) => {
       const [name, Items] = [entered(form, "name"), { description: entered(form, "description"), template: source }];
@@ -43,19 +52,26 @@ export function Templates({ source, namespace, onPick }) {
     );
   };
   useEffect(() => void (param("template") && open(param("template"))), []);
-  /** @param {{target: HTMLSelectElement}} event */
-  const choose = ({ target }) => (open(target.value), (target.value = ""));
-  return html`${
-    !!data?.length &&
-    html`<select aria-label="Template" onChange=${choose}>
-        <option value="" hidden>A template</option>
-        ${data.map(
-          ({ Path, Namespace }) => html`<option key="${Path}@${Namespace}" value="${Path}@${Namespace}">
-          ${Path.slice(FOLDER.length) + (Namespace === "default" ? "" : ` (${Namespace})`)}
-        </option>`,
-        )}
-      </select>
-      <a href=${link(["variables", "path", "nomad", "job-templates"], { namespace: "*" })}>Edit templates</a>`
-  }
-    <${Action} onClick=${() => save(source, namespace)}>Save as a template<//>`;
+  /** @param {{currentTarget: HTMLSelectElement}} event */
+  const choose = ({ currentTarget: target }) => (open(target.value), (target.value = ""));
+  return (
+    <>
+      {!!data?.length && (
+        <>
+          <select aria-label="Template" onChange={choose}>
+            <option value="" hidden>
+              A template
+            </option>
+            {data.map(({ Path, Namespace }) => (
+              <option key={`${Path}@${Namespace}`} value={`${Path}@${Namespace}`}>
+                {Path.slice(FOLDER.length) + (Namespace === "default" ? "" : ` (${Namespace})`)}
+              </option>
+            ))}
+          </select>
+          <a href={link(["variables", "path", "nomad", "job-templates"], { namespace: "*" })}>Edit templates</a>
+        </>
+      )}
+      <Action onClick={() => save(source, namespace)}>Save as a template</Action>
+    </>
+  );
 }

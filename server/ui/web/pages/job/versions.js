@@ -3,28 +3,54 @@ import { jobLink, param, queryOf, setParams } from "../../core/address.js";
 import { short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Action, Failure, Notice, Section, Sentence, State, Time, loaded } from "../../core/parts.js";
-import { html, useEffect, useState } from "../../lib/core.js";
+import { useEffect, useState } from "../../lib/core.js";
 import { putJob, useChanges, useJob } from "./api.js";
 import { revert, tag, untag } from "./actions.js";
 import { Comparison, effectOf, JobChanges } from "./diff.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {Job, JobChange} from "../../core/api_types.js" */
 
-/** @type {(word: string | false) => unknown} */
-const label = (word) => word && html` <span class="tag">${word}</span>`;
+/** @type {(word: string | false) => Children} */
+const label = (word) =>
+  word && (
+    <>
+      {" "}
+      <span class="tag">{word}</span>
+    </>
+  );
 
 /** @param {{version: Job, change?: JobChange}} props Shows the effect of a revert to this version. */
 function Effect({ version, change }) {
-  const [effect, setEffect] = useState(/** @type {unknown} */ (null));
-  const failed = (/** @type {unknown} */ error) => html`<${Failure} error=${error} />`;
+  const [effect, setEffect] = useState(/** @type {Children} */ (null));
+  const failed = (/** @type {unknown} */ error) => <Failure error={error} />;
   useEffect(
     () =>
       void putJob(version, "/plan", { Job: version, Diff: true })
-        .then((plan) => html`<p>${effectOf(plan)}</p>${plan.Diff && html`<${JobChanges} diff=${plan.Diff} />`}`, failed)
+        .then(
+          (plan) => (
+            <>
+              <p>{effectOf(plan)}</p>
+              {plan.Diff && <JobChanges diff={plan.Diff} />}
+            </>
+          ),
+          failed,
+        )
         .then(setEffect),
     [],
   );
-  return html`${change?.Failure && html`<${Notice} tone="bad" title="This version has failed before"><p><${Sentence} text=${change.Failure} /></p><//>`}${effect}`;
+  return (
+    <>
+      {change?.Failure && (
+        <Notice tone="bad" title="This version has failed before">
+          <p>
+            <Sentence text={change.Failure} />
+          </p>
+        </Notice>
+      )}
+      {effect}
+    </>
+  );
 }
 
 /** @param {{job: Job}} props */
@@ -37,8 +63,13 @@ export default function VersionsTab({ job }) {
     const submitter = ({ Version }) => {
       const it = Submitters?.[Version];
       return (
-        it &&
-        html` <span class="muted">by</span> <span title=${it.AccessorID}>${it.Name || `token ${short(it.AccessorID)}`}</span>`
+        it && (
+          <>
+            {" "}
+            <span class="muted">by</span>{" "}
+            <span title={it.AccessorID}>{it.Name || `token ${short(it.AccessorID)}`}</span>
+          </>
+        )
       );
     };
     const numbers = Versions.map((it) => it.Version);
@@ -50,23 +81,41 @@ export default function VersionsTab({ job }) {
     const columns = [
       {
         title: "Version",
-        cell: (
-          it,
-        ) => html`<a href=${jobLink(job, "versions") + queryOf({ version: it.Version })}>Version ${it.Version}</a>
-          ${[it.Version === job.Version && "current", it.Stable && "stable", it.Stop && "stopped"].map(label)}`,
+        cell: (it) => (
+          <>
+            <a href={jobLink(job, "versions") + queryOf({ version: it.Version })}>Version {it.Version}</a>
+            {[it.Version === job.Version && "current", it.Stable && "stable", it.Stop && "stopped"].map(label)}
+          </>
+        ),
       },
-      { title: "Submitted", cell: (it) => html`<${Time} at=${it.SubmitTime} />${submitter(it)}` },
+      {
+        title: "Submitted",
+        cell: (it) => (
+          <>
+            <Time at={it.SubmitTime} />
+            {submitter(it)}
+          </>
+        ),
+      },
       {
         title: "Tag",
-        cell: ({ VersionTag: it }) => it && html`${it.Name} <span class="muted">${it.Description}</span>`,
+        cell: ({ VersionTag: it }) =>
+          it && (
+            <>
+              {it.Name} <span class="muted">{it.Description}</span>
+            </>
+          ),
       },
       {
         title: "Deployment",
         cell: (it) => {
           const { Status, Failure: why } = changeOf(it) ?? {};
           return (
-            Status &&
-            html`<span title=${why}><${State} of=${Status} tone=${Status === "running" ? "busy" : undefined} /></span>`
+            Status && (
+              <span title={why}>
+                <State of={Status} tone={Status === "running" ? "busy" : undefined} />
+              </span>
+            )
           );
         },
       },
@@ -74,27 +123,48 @@ export default function VersionsTab({ job }) {
       {
         title: "Actions",
         kind: "actions",
-        cell: (it) => html`${
-          it.Version !== job.Version &&
-          !it.Stop &&
-          html`<${Action} small label="Revert to version ${it.Version}"
-            onClick=${() => revert(job, it, html`<${Effect} version=${it} change=${changeOf(it)} />`)}>Revert<//>`
-        }
-          <${Action} small label="${it.VersionTag ? "Untag" : "Tag"} version ${it.Version}"
-            onClick=${() => (it.VersionTag ? untag : tag)(it, read.reload)}>${it.VersionTag ? "Untag" : "Tag"}<//>`,
+        cell: (it) => (
+          <>
+            {it.Version !== job.Version && !it.Stop && (
+              <Action
+                small
+                label={`Revert to version ${it.Version}`}
+                onClick={() => revert(job, it, <Effect version={it} change={changeOf(it)} />)}
+              >
+                Revert
+              </Action>
+            )}
+            <Action
+              small
+              label={`${it.VersionTag ? "Untag" : "Tag"} version ${it.Version}`}
+              onClick={() => (it.VersionTag ? untag : tag)(it, read.reload)}
+            >
+              {it.VersionTag ? "Untag" : "Tag"}
+            </Action>
+          </>
+        ),
       },
     ];
-    /** @type {(text: string, name: string, value: number) => unknown} */
-    const choice = (text, name, value) => html`<label class="choice">${text}
-      <select value=${value} onChange=${(/** @type {{target: HTMLSelectElement}} */ { target }) => setParams({ [name]: target.value })}>
-        ${numbers.map((it) => html`<option value=${it}>version ${it}</option>`)}
-      </select></label>`;
-    return html`<${Table} label="Versions" columns=${columns} rows=${Versions} rowKey=${(/** @type {Job} */ it) => it.Version} />
-      ${
-        numbers.length > 1 &&
-        html`<${Section} title="Differences" aside=${[choice("From", "diffVersion", from), choice("to", "version", to)]}>
-        <${Comparison} key="${from} ${to}" job=${job} from=${from} to=${to} />
-      <//>`
-      }`;
+    /** @type {(text: string, name: string, value: number) => Children} */
+    const choice = (text, name, value) => (
+      <label class="choice">
+        {text}
+        <select value={value} onChange={(event) => setParams({ [name]: event.currentTarget.value })}>
+          {numbers.map((it) => (
+            <option value={it}>version {it}</option>
+          ))}
+        </select>
+      </label>
+    );
+    return (
+      <>
+        <Table label="Versions" columns={columns} rows={Versions} rowKey={(it) => String(it.Version)} />
+        {numbers.length > 1 && (
+          <Section title="Differences" aside={[choice("From", "diffVersion", from), choice("to", "version", to)]}>
+            <Comparison key={`${from} ${to}`} job={job} from={from} to={to} />
+          </Section>
+        )}
+      </>
+    );
   });
 }

@@ -3,8 +3,9 @@ import { jobLink, link, splitNamespace } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { Action, Page, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { LogView } from "./view.js";
+
+/** @import {Link} from "../../core/parts.js" */
 
 /** @param {{job: string}} props */
 export default function Logs({ job: name }) {
@@ -17,17 +18,27 @@ export default function Logs({ job: name }) {
   const cause = ["warn", "bad"].includes(toneOf(why?.Health ?? "")) && why?.Summary.Text;
   /** @param {"stop" | "restart"} action */
   const act = async (action) => (await import("../job/actions.js"))[action]([job]);
-  const actions =
-    data &&
-    !data.Stop &&
-    html`<${Action} onClick=${() => act("restart")}>Restart job<//><${Action} kind="danger" onClick=${() => act("stop")}>Stop job<//>`;
-  return html`<${Page}
-    title="Log of ${job.ID}"
-    state=${why?.Health ?? undefined}
-    crumbs=${[["Jobs", link(["jobs"])], ...(isGone ? [] : [[job.ID, jobLink(job)]])]}
-    note=${isGone ? "The servers do not know this job. Nodes keep the last lines of a collected job for a while." : cause}
-    actions=${actions}
-  >
-    <${LogView} job=${job} tasks=${data?.TaskGroups.flatMap((group) => group.Tasks.map((task) => task.Name))} />
-  <//>`;
+  const actions = data && !data.Stop && (
+    <>
+      <Action onClick={() => act("restart")}>Restart job</Action>
+      <Action kind="danger" onClick={() => act("stop")}>
+        Stop job
+      </Action>
+    </>
+  );
+  /** @type {Link} */
+  const allJobs = ["Jobs", link(["jobs"])];
+  return (
+    <Page
+      title={`Log of ${job.ID}`}
+      state={why?.Health ?? undefined}
+      crumbs={isGone ? [allJobs] : [allJobs, [job.ID, jobLink(job)]]}
+      note={
+        isGone ? "The servers do not know this job. Nodes keep the last lines of a collected job for a while." : cause
+      }
+      actions={actions}
+    >
+      <LogView job={job} tasks={data?.TaskGroups.flatMap((group) => group.Tasks.map((task) => task.Name))} />
+    </Page>
+  );
 }

@@ -1,7 +1,6 @@
 // The controls above a log, and the search that they describe. All of it stands in the address.
 import { param, setParams } from "../../core/address.js";
 import { FilterLine } from "../../core/list.js";
-import { html } from "../../lib/core.js";
 import { MAX_LINES } from "./feed.js";
 
 /** @import {Line} from "./feed.js" */
@@ -60,17 +59,33 @@ export function rangeParams(isValid) {
 export function Choice({ name, label, options }) {
   const value = param(name);
   const all = options.some((option) => option[0] === value) ? options : [...options, [value, value]];
-  return html`<select aria-label=${label} value=${value} onChange=${(/** @type {any} */ event) => setParams({ [name]: event.target.value })}>
-    ${all.map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}
-  </select>`;
+  return (
+    <select aria-label={label} value={value} onChange={(event) => setParams({ [name]: event.currentTarget.value })}>
+      {all.map(([value, text]) => (
+        <option key={value} value={value}>
+          {text}
+        </option>
+      ))}
+    </select>
+  );
 }
 
 export function SearchLine() {
   const isRegex = !!param("regex");
-  return html`<${FilterLine} label="Search the log">
-    <input type="search" class="log-hide" aria-label="Hide lines with" placeholder="Hide lines with" value=${param("hide")}
-      onInput=${(/** @type {any} */ event) => setParams({ hide: event.target.value })} />
-    <button type="button" class="button" aria-pressed=${isRegex} onClick=${() => setParams({ regex: !isRegex })}>Regex</button>
-    <${Choice} name="since" label="Range" options=${RANGES} />
-  <//>`;
+  return (
+    <FilterLine label="Search the log">
+      <input
+        type="search"
+        class="log-hide"
+        aria-label="Hide lines with"
+        placeholder="Hide lines with"
+        value={param("hide")}
+        onInput={(event) => setParams({ hide: event.currentTarget.value })}
+      />
+      <button type="button" class="button" aria-pressed={isRegex} onClick={() => setParams({ regex: !isRegex })}>
+        Regex
+      </button>
+      <Choice name="since" label="Range" options={RANGES} />
+    </FilterLine>
+  );
 }

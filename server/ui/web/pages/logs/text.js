@@ -1,6 +1,5 @@
 // The text of a log line, with its colours and the matches of a search.
 import { Anser } from "../../lib/ansi.js";
-import { html } from "../../lib/core.js";
 
 /* oxlint-disable no-control-regex */
 const COLOUR_CODES = /\x1b\[[\d;]*m/g;
@@ -23,7 +22,7 @@ function marked(text, offset, matches) {
   for (const [start, end] of matches) {
     const [from, to] = [Math.max(start - offset, 0), Math.min(end - offset, text.length)];
     if (from >= to) continue;
-    pieces.push(text.slice(done, from), html`<mark>${text.slice(from, to)}</mark>`);
+    pieces.push(text.slice(done, from), <mark>{text.slice(from, to)}</mark>);
     done = to;
   }
   return [...pieces, text.slice(done)];
@@ -46,7 +45,11 @@ export function styledText({ raw, text }, pattern) {
       const style = { "--ink": fg && `rgb(${fg})`, "--paper": bg && `rgb(${bg})` };
       const kinds = [fg && "ink", bg && "paper", ...decorations].filter(Boolean).map((kind) => `log-${kind}`);
       offset += content.length;
-      return html`<span class=${kinds.join(" ")} style=${style}>${marked(content, offset - content.length, matches)}</span>`;
+      return (
+        <span class={kinds.join(" ")} style={style}>
+          {marked(content, offset - content.length, matches)}
+        </span>
+      );
     },
   );
 }

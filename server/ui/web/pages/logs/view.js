@@ -4,12 +4,13 @@ import { compareNames, count, number, short } from "../../core/format.js";
 import { Failure, Notice, State } from "../../core/parts.js";
 import { hasLeader } from "../../core/read.js";
 import { token } from "../../core/session.js";
-import { html, useEffect, useMemo, useState } from "../../lib/core.js";
+import { useEffect, useMemo, useState } from "../../lib/core.js";
 import { LogFeed } from "./feed.js";
 import { saveFile } from "./save.js";
 import { Choice, compileSearch, patternSources, rangeParams, SearchLine } from "./search.js";
 import { LogWindow } from "./window.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {Line} from "./feed.js" */
 
 /** On a phone, wrapping would cut most words and numbers. */
@@ -30,20 +31,27 @@ function Missing({ missing }) {
   const more = silent.length > MAX_NAMED_NODES ? ` and ${number(silent.length - MAX_NAMED_NODES)} more` : "";
   const summary = `${count(silent.length, "node does", "nodes do")} not answer: ${silent.slice(0, MAX_NAMED_NODES).join(", ")}${more}.`;
   return (
-    all.length > 0 &&
-    html`<${Notice} tone="warn" title="Some output is missing">
-    ${silent.length > 0 && html`<p>${hasLeader.value ? summary : "Servers cannot reach any node while the cluster has no leader."}</p>`}
-    <details open=${all.length > silent.length}>
-      <summary class="muted">What the agent says</summary>
-      <div class="log-reasons" tabindex="0">${all.map((reason) => html`<p>${reason}</p>`)}</div>
-    </details>
-  <//>`
+    all.length > 0 && (
+      <Notice tone="warn" title="Some output is missing">
+        {silent.length > 0 && (
+          <p>{hasLeader.value ? summary : "Servers cannot reach any node while the cluster has no leader."}</p>
+        )}
+        <details open={all.length > silent.length}>
+          <summary class="muted">What the agent says</summary>
+          <div class="log-reasons" tabindex={0}>
+            {all.map((reason) => (
+              <p>{reason}</p>
+            ))}
+          </div>
+        </details>
+      </Notice>
+    )
   );
 }
 
 /** @param {{feed: LogFeed, isFiltered: boolean}} props */
 function NoLines({ feed, isFiltered }) {
-  if (feed.state === "loading") return html`<p class="log-none loading muted">Asking the nodes…</p>`;
+  if (feed.state === "loading") return <p class="log-none loading muted">Asking the nodes…</p>;
   const [title, text] =
     feed.error?.status === 404
       ? ["No lines", "The servers do not know this job, and no node has kept matching lines of it."]
@@ -59,7 +67,12 @@ function NoLines({ feed, isFiltered }) {
                   param("since") ? "No output in this range" : "No output yet",
                   "Lines appear here when a task writes to stdout or stderr.",
                 ];
-  return html`<div class="log-none empty"><strong>${title}</strong><p>${text}</p></div>`;
+  return (
+    <div class="log-none empty">
+      <strong>{title}</strong>
+      <p>{text}</p>
+    </div>
+  );
 }
 
 /** @param {Line[]} lines The sources and days that occur, which decide what the columns and choices show. */
@@ -112,9 +125,14 @@ export function LogView({ job, alloc, task, tasks = [] }) {
 
   const [isFiltered, wraps] = [sources.some(Boolean), wrapping.value === "true"];
   const names = [...new Set([...tasks, ...seen.tasks])].sort();
-  /** @type {(name: string, label: string, all: string, values: string[]) => unknown} */
-  const choice = (name, label, all, values) =>
-    html`<${Choice} name=${name} label=${label} options=${[["", all], ...values.map((it) => [it, it])]} />`;
+  /** @type {(name: string, label: string, all: string, values: string[]) => Children} */
+  const choice = (name, label, all, values) => (
+    <Choice
+      name={name}
+      label={label}
+      options={[["", all], ...values.map((it) => /** @type {[string, string]} */ ([it, it]))]}
+    />
+  );
   const state = feed.error?.status === 404 ? "not found" : pause && feed.state === "live" ? "paused" : feed.state;
   const taskWidth = seen.tasks.length > 1 ? Math.min(Math.max(...seen.tasks.map((name) => name.length)), 16) : 0;
   const download = () =>
@@ -122,41 +140,66 @@ export function LogView({ job, alloc, task, tasks = [] }) {
       lines.map(asText).join(""),
     ]);
 
-  return html`<div class="log-tools">
-      <${SearchLine} />
-      <div class="row">
-        ${chosen.group && choice("group", "Group", "All groups", [])}
-        ${!alloc && choice("alloc", "Allocation", "All allocations", seen.allocs)}
-        ${!task && (names.length > 1 || chosen.task) && choice("task", "Task", "All tasks", names)}
-        ${choice("type", "Stream", "Both streams", ["stdout", "stderr"])}
-      </div>
-    </div>
-    ${search.problem && html`<div role="alert"><${Notice} tone="warn" title=${search.problem} /></div>`}
-    ${feed.error && ![0, 404].includes(feed.error.status) && html`<${Failure} error=${feed.error} what="the log" />`}
-    <${Missing} missing=${feed.missing} />
-    <div class="log card ${seen.hasDays ? "has-days" : ""} ${taskWidth ? "has-tasks" : ""}" style=${{ "--task": `${taskWidth}ch` }}>
-      <div class="log-head row">
-        <${State} of=${state} tone=${TONES[state] ?? "idle"} />
-        <span class="muted">
-          ${lines.length < held.length && `${number(lines.length)} of `}${feed.total > feed.lines.length && "the last "}${count(held.length, "line")}
-        </span>
-        ${
-          sources[0] &&
-          !param("since") &&
-          html`<button type="button" class="button small" onClick=${() => setParams({ since: "all" })}>
-          Search all kept lines
-        </button>`
-        }
+  return (
+    <>
+      <div class="log-tools">
+        <SearchLine />
         <div class="row">
-          <button type="button" class="button small" data-key="p" onClick=${togglePause}>${pause ? "Follow" : "Pause"}</button>
-          <button type="button" class="button small" data-key="w" aria-pressed=${wraps} onClick=${() => (wrapping.value = String(!wraps))}>
-            Wrap
-          </button>
-          <button type="button" class="button small" disabled=${!lines.length} onClick=${download}>Download</button>
+          {chosen.group && choice("group", "Group", "All groups", [])}
+          {!alloc && choice("alloc", "Allocation", "All allocations", seen.allocs)}
+          {!task && (names.length > 1 || chosen.task) && choice("task", "Task", "All tasks", names)}
+          {choice("type", "Stream", "Both streams", ["stdout", "stderr"])}
         </div>
       </div>
-      <${LogWindow} lines=${lines} pattern=${search.pattern} wraps=${wraps} follows=${!pause} onMove=${onMove} />
-      ${!lines.length && html`<${NoLines} feed=${feed} isFiltered=${isFiltered} />`}
-      ${waiting > 0 && html`<button type="button" class="button primary log-more" onClick=${togglePause}>${count(waiting, "new line")}</button>`}
-    </div>`;
+      {search.problem && (
+        <div role="alert">
+          <Notice tone="warn" title={search.problem} />
+        </div>
+      )}
+      {feed.error && ![0, 404].includes(feed.error.status) && <Failure error={feed.error} what="the log" />}
+      <Missing missing={feed.missing} />
+      <div
+        class={`log card ${seen.hasDays ? "has-days" : ""} ${taskWidth ? "has-tasks" : ""}`}
+        style={{ "--task": `${taskWidth}ch` }}
+      >
+        <div class="log-head row">
+          <State of={state} tone={TONES[state] ?? "idle"} />
+          <span class="muted">
+            {lines.length < held.length && `${number(lines.length)} of `}
+            {feed.total > feed.lines.length && "the last "}
+            {count(held.length, "line")}
+          </span>
+          {sources[0] && !param("since") && (
+            <button type="button" class="button small" onClick={() => setParams({ since: "all" })}>
+              Search all kept lines
+            </button>
+          )}
+          <div class="row">
+            <button type="button" class="button small" data-key="p" onClick={togglePause}>
+              {pause ? "Follow" : "Pause"}
+            </button>
+            <button
+              type="button"
+              class="button small"
+              data-key="w"
+              aria-pressed={wraps}
+              onClick={() => (wrapping.value = String(!wraps))}
+            >
+              Wrap
+            </button>
+            <button type="button" class="button small" disabled={!lines.length} onClick={download}>
+              Download
+            </button>
+          </div>
+        </div>
+        <LogWindow lines={lines} pattern={search.pattern} wraps={wraps} follows={!pause} onMove={onMove} />
+        {!lines.length && <NoLines feed={feed} isFiltered={isFiltered} />}
+        {waiting > 0 && (
+          <button type="button" class="button primary log-more" onClick={togglePause}>
+            {count(waiting, "new line")}
+          </button>
+        )}
+      </div>
+    </>
+  );
 }

@@ -1,7 +1,7 @@
 // The scrolling part of a log. Only the visible lines are in the page.
 import { allocationLink } from "../../core/address.js";
 import { short } from "../../core/format.js";
-import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/core.js";
+import { useLayoutEffect, useMemo, useRef, useState } from "../../lib/core.js";
 import { styledText } from "./text.js";
 
 /** @import {Line} from "./feed.js" */
@@ -45,15 +45,29 @@ function Row({ line, pattern }) {
     const day = `${padded(at.getMonth() + 1)}-${padded(at.getDate())} `;
     const clock = [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => padded(part)).join(":");
     const hue = { "--ink": `oklch(0.6 0.12 ${parseInt(line.alloc.slice(0, 4), 16) % 360})` };
-    return html`<div class="log-line ${line.stream}">
-      <span class="log-time" title=${line.time ? at.toISOString() : "The time was not recorded"}>
-        ${line.time > 0 && html`<span class="log-day">${day}</span>${clock}<span class="log-millis">.${padded(at.getMilliseconds(), 3)}</span>`}
-      </span>
-      <a class="log-alloc log-ink" style=${hue} tabindex="-1" href=${allocationLink(line.alloc)}>${short(line.alloc)}</a>
-      <span class="log-task" title=${line.task}>${line.task}</span>
-      <span class="log-stream" title=${line.stream}>${line.stream.slice(3)}</span>
-      <span class="log-text">${styledText(line, pattern)}</span>
-    </div>`;
+    return (
+      <div class={`log-line ${line.stream}`}>
+        <span class="log-time" title={line.time ? at.toISOString() : "The time was not recorded"}>
+          {line.time > 0 && (
+            <>
+              <span class="log-day">{day}</span>
+              {clock}
+              <span class="log-millis">.{padded(at.getMilliseconds(), 3)}</span>
+            </>
+          )}
+        </span>
+        <a class="log-alloc log-ink" style={hue} tabindex={-1} href={allocationLink(line.alloc)}>
+          {short(line.alloc)}
+        </a>
+        <span class="log-task" title={line.task}>
+          {line.task}
+        </span>
+        <span class="log-stream" title={line.stream}>
+          {line.stream.slice(3)}
+        </span>
+        <span class="log-text">{styledText(line, pattern)}</span>
+      </div>
+    );
   }, [line, pattern]);
 }
 
@@ -66,7 +80,7 @@ function Row({ line, pattern }) {
  * @param {(isAtEnd: boolean) => void} props.onMove The user has scrolled up, or down to the end.
  */
 export function LogWindow({ lines, pattern, wraps, follows, onMove }) {
-  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  const element = useRef(/** @type {HTMLDivElement | null} */ (null));
   const [columns, setColumns] = useState(100);
   const [height, setHeight] = useState(0);
   const [, redraw] = useState(0);
@@ -113,13 +127,30 @@ export function LogWindow({ lines, pattern, wraps, follows, onMove }) {
     if (isAtEnd ? moved > 0 : moved < 0) onMove(isAtEnd);
     redraw(box.scrollTop);
   };
-  return html`<div class="log-window mono ${wraps ? "wraps" : ""}" ref=${element} onScroll=${onScroll} tabindex="0" role="log" aria-live="off"
-    aria-label="Lines">
-    <div class="log-line log-ruler" aria-hidden="true">
-      <span class="log-time" /><span class="log-alloc" /><span class="log-task" /><span class="log-stream" /><span class="log-text"><i /></span>
+  return (
+    <div
+      class={`log-window mono ${wraps ? "wraps" : ""}`}
+      ref={element}
+      onScroll={onScroll}
+      tabindex={0}
+      role="log"
+      aria-live="off"
+      aria-label="Lines"
+    >
+      <div class="log-line log-ruler" aria-hidden="true">
+        <span class="log-time" />
+        <span class="log-alloc" />
+        <span class="log-task" />
+        <span class="log-stream" />
+        <span class="log-text">
+          <i />
+        </span>
+      </div>
+      <div style={{ paddingTop: `${tops[first]}px`, minHeight: `${end}px` }}>
+        {lines.slice(first, last + 1).map((line) => (
+          <Row key={line.id} line={line} pattern={pattern} />
+        ))}
+      </div>
     </div>
-    <div style=${{ paddingTop: `${tops[first]}px`, minHeight: `${end}px` }}>
-      ${lines.slice(first, last + 1).map((line) => html`<${Row} key=${line.id} line=${line} pattern=${pattern} />`)}
-    </div>
-  </div>`;
+  );
 }

@@ -1,7 +1,6 @@
 // Names and figures of calls in the mesh, as the graph and the tables show them.
 import { link, param } from "../../core/address.js";
 import { number } from "../../core/format.js";
-import { html } from "../../lib/core.js";
 
 /** @import {MeshEdge, MeshName} from "../../core/api_types.js" */
 
@@ -23,8 +22,9 @@ export const pairText = (it) => `${shortName(it.Source)} → ${shortName(it.Dest
 export const callsLink = (it) => link(["mesh"], { namespace: param("namespace"), of: fullName(it) });
 
 /** @param {MeshName} it */
-export const nameCell = (it) =>
-  html`<span class="mesh-name">${it.Name === "*" ? shortName(it) : html`<a href=${callsLink(it)}>${shortName(it)}</a>`}</span>`;
+export const nameCell = (it) => (
+  <span class="mesh-name">{it.Name === "*" ? shortName(it) : <a href={callsLink(it)}>{shortName(it)}</a>}</span>
+);
 
 /** @param {MeshEdge} edge Requests if the mesh speaks HTTP with the callee, else connections. */
 export const callsOf = (edge) => edge.Requests || edge.Connections;

@@ -1,9 +1,10 @@
 // Callers and callees as a graph, from left to right.
 import { compareNames, count, number } from "../../core/format.js";
-import { html, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { useLayoutEffect, useRef, useState } from "../../lib/core.js";
 import { layOut } from "../job/graph_layout.js";
 import { callsLink, callsOf, fullName, pairKey, rateOf } from "./calls.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {MeshEdge, MeshName} from "../../core/api_types.js" */
 
 /** @typedef {{from: string, to: string, label: string, edge: MeshEdge}} Arrow */
@@ -59,49 +60,72 @@ export function CallGraph({ edges, seconds }) {
   const { width, height, portWidth } = layout;
 
   // A graph that is higher than its frame opens at a failing call.
-  const frame = useRef(/** @type {HTMLElement | null} */ (null));
+  const frame = useRef(/** @type {HTMLDivElement | null} */ (null));
   useLayoutEffect(() => {
     const failing = arrows.find(({ edge }) => edge.Errors || edge.Denials);
     frame.current?.scrollTo(0, (layout.boxes.get(failing?.to ?? "")?.y ?? 0) - frame.current.clientHeight / 2);
   }, []);
 
-  /** @type {(arrow: Arrow, index: number) => unknown} */
+  /** @type {(arrow: Arrow, index: number) => Children} */
   const drawArrow = ({ to, label, edge }, index) => {
     const port = layout.ports.find((it) => it.to === to && it.label === label);
     const { tone, text } = figureOf(edge, seconds);
     const isPointed = [edge.Source, edge.Destination].map(fullName).includes(pointed);
-    return html`<g class="graph-edge ${tone} ${isPointed ? "pointed" : ""}">
-      <path d="${layout.paths[index]}h${portWidth - 6}" />
-      <g transform="translate(${port?.x} ${port?.y})">
-        <path class="graph-arrow" d="M${portWidth} 0l-7-4v8z" /><text x=${portWidth / 2 - 4} y="-5">${text}</text>
+    return (
+      <g class={`graph-edge ${tone} ${isPointed ? "pointed" : ""}`}>
+        <path d={`${layout.paths[index]}h${portWidth - 6}`} />
+        <g transform={`translate(${port?.x} ${port?.y})`}>
+          <path class="graph-arrow" d={`M${portWidth} 0l-7-4v8z`} />
+          <text x={portWidth / 2 - 4} y="-5">
+            {text}
+          </text>
+        </g>
       </g>
-    </g>`;
+    );
   };
   /** @param {[string, import("../job/graph_layout.js").Box]} entry */
   const drawBox = ([id, box]) => {
     const name = /** @type {MeshName} */ (names.get(id));
     const point = () => setPointed(fullName(name));
     const leave = () => setPointed("");
-    return html`<li key=${id} style=${{ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` }}
-      onPointerEnter=${point} onPointerLeave=${leave} onFocusIn=${point} onFocusOut=${leave}>
-      <a class="graph-node idle ${id === fullName(name) ? "" : "again"}" href=${callsLink(name)} title=${fullName(name)}>
-        <strong>${name.Name}</strong>${name.Namespace !== "default" && html`<span class="muted">${name.Namespace}</span>`}
-      </a>
-    </li>`;
+    return (
+      <li
+        key={id}
+        style={{ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` }}
+        onPointerEnter={point}
+        onPointerLeave={leave}
+        onFocusIn={point}
+        onFocusOut={leave}
+      >
+        <a
+          class={`graph-node idle ${id === fullName(name) ? "" : "again"}`}
+          href={callsLink(name)}
+          title={fullName(name)}
+        >
+          <strong>{name.Name}</strong>
+          {name.Namespace !== "default" && <span class="muted">{name.Namespace}</span>}
+        </a>
+      </li>
+    );
   };
 
   // The keyboard passes the boxes layer by layer. Screen readers get the arrows from the table.
   const ordered = [...layout.boxes].sort(([, a], [, b]) => a.x - b.x || a.y - b.y);
-  return html`<div class="card graph calls">
-    <div class="graph-frame" ref=${frame} tabindex="0" role="group" aria-label="Graph of the calls">
-      <div class="graph-canvas" style=${{ width: `${width}px`, height: `${height}px` }}>
-        <svg width=${width} height=${height} aria-hidden="true">${arrows.map(drawArrow)}</svg>
-        <ol>${ordered.map(drawBox)}</ol>
+  return (
+    <div class="card graph calls">
+      <div class="graph-frame" ref={frame} tabindex={0} role="group" aria-label="Graph of the calls">
+        <div class="graph-canvas" style={{ width: `${width}px`, height: `${height}px` }}>
+          <svg width={width} height={height} aria-hidden="true">
+            {arrows.map(drawArrow)}
+          </svg>
+          <ol>{ordered.map(drawBox)}</ol>
+        </div>
       </div>
+      <p class="graph-legend muted">
+        {edges.length > MAX_ARROWS &&
+          `${MAX_ARROWS} of ${number(edges.length)} pairs: those with errors or denials, then the busiest. `}
+        Choose a name to see only its calls.
+      </p>
     </div>
-    <p class="graph-legend muted">
-      ${edges.length > MAX_ARROWS && `${MAX_ARROWS} of ${number(edges.length)} pairs: those with errors or denials, then the busiest. `}
-      Choose a name to see only its calls.
-    </p>
-  </div>`;
+  );
 }

@@ -5,7 +5,6 @@ import { ask, note } from "../../core/dialog.js";
 import { FilterLine, Table } from "../../core/list.js";
 import { Action, Command, Empty, Failure, loaded, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { entered, Field, isSearched, pageOf } from "../cluster/parts.js";
 import { fullName, nameCell, pairKey, pairText } from "./calls.js";
 
@@ -19,8 +18,14 @@ export const useIntentions = (namespace) => useRead("/intentions", { params: { n
 const onPorts = (it) => (it.Ports?.length ? ` on ${it.Ports.join(", ")}` : "");
 
 /** @param {Intention} it */
-export const actionOf = (it) =>
-  html`<div><span class="mesh-name"><${State} of=${it.Action} tone=${it.Action === "allow" ? "good" : "warn"} />${onPorts(it)}</span></div>`;
+export const actionOf = (it) => (
+  <div>
+    <span class="mesh-name">
+      <State of={it.Action} tone={it.Action === "allow" ? "good" : "warn"} />
+      {onPorts(it)}
+    </span>
+  </div>
+);
 
 /** @param {Pair} it */
 const paramsOf = (it) => ({
@@ -39,7 +44,7 @@ export async function decide(intention) {
   } catch (error) {
     return ask({
       title: `Cannot ${intention.Action} ${pairText(intention)}`,
-      body: html`<${Failure} error=${error} />`,
+      body: <Failure error={error} />,
     });
   }
   // An intention for another name of the same group may still win.
@@ -58,15 +63,25 @@ export function createIntention() {
   ask({
     title: "Create an intention",
     action: "Create",
-    body: html`<p>A name is in the namespace ${own}, unless you write <code>NAMESPACE/NAME</code>. A denial also ends open connections.</p>
-      <${Field} label="Caller" name="source" required hint="A service, job:ID, @ingress, or * for every caller" />
-      <${Field} label="Callee" name="destination" required hint="A service, job:ID, or * for the whole namespace" />
-      <div class="field-pair">
-        <${Field} label="Action" name="action" options=${[["allow"], ["deny"]]} />
-        <${Field} label="Ports" name="ports" pattern="[0-9, ]*" hint="Such as 80, 443; empty for all" />
-      </div>
-      <${Field} label="Description" name="description" />
-      <label class="choice"><input type="checkbox" name="replace" />Replace an intention for the same pair and ports</label>`,
+    body: (
+      <>
+        <p>
+          A name is in the namespace {own}, unless you write <code>NAMESPACE/NAME</code>. A denial also ends open
+          connections.
+        </p>
+        <Field label="Caller" name="source" required hint="A service, job:ID, @ingress, or * for every caller" />
+        <Field label="Callee" name="destination" required hint="A service, job:ID, or * for the whole namespace" />
+        <div class="field-pair">
+          <Field label="Action" name="action" options={[["allow"], ["deny"]]} />
+          <Field label="Ports" name="ports" pattern="[0-9, ]*" hint="Such as 80, 443; empty for all" />
+        </div>
+        <Field label="Description" name="description" />
+        <label class="choice">
+          <input type="checkbox" name="replace" />
+          Replace an intention for the same pair and ports
+        </label>
+      </>
+    ),
     run: async (form) => {
       const source = entered(form, "source");
       const intention = {
@@ -86,7 +101,9 @@ export function createIntention() {
 const deleteIntention = (it) =>
   ask({
     title: `Delete the intention ${pairText(it)}${onPorts(it)}?`,
-    body: html`<p>The other intentions, or the default, then decide about these calls. Connections that they deny are ended.</p>`,
+    body: (
+      <p>The other intentions, or the default, then decide about these calls. Connections that they deny are ended.</p>
+    ),
     action: "Delete",
     danger: true,
     run: () => remove("/intentions", { ...paramsOf(it), port: it.Ports?.join() }).then(() => "Intention deleted"),
@@ -101,23 +118,39 @@ const COLUMNS = [
   {
     title: "Actions",
     kind: "actions",
-    cell: (it) =>
-      html`<${Action} small kind="danger" label="Delete ${pairText(it)}${onPorts(it)}" onClick=${() => deleteIntention(it)}>Delete<//>`,
+    cell: (it) => (
+      <Action small kind="danger" label={`Delete ${pairText(it)}${onPorts(it)}`} onClick={() => deleteIntention(it)}>
+        Delete
+      </Action>
+    ),
   },
 ];
 
 export const Intentions = () =>
   loaded(useIntentions(namespace()), "intentions", (all) => {
     if (!all.length) {
-      return html`<${Empty} title="No intentions">
-        <p>An intention allows or denies calls. Without any, a group admits all callers, or under access control those of its namespace.</p>
-        <${Command} text="orch intention create -deny '*' db" />
-      <//>`;
+      return (
+        <Empty title="No intentions">
+          <p>
+            An intention allows or denies calls. Without any, a group admits all callers, or under access control those
+            of its namespace.
+          </p>
+          <Command text="orch intention create -deny '*' db" />
+        </Empty>
+      );
     }
     const found = all.filter((it) => isSearched(`${pairKey(it)} ${it.Action}${onPorts(it)} ${it.Description ?? ""}`));
     const [rows, pager] = pageOf(found, "intentions");
     const rowKey = (/** @type {Intention} */ it) => pairKey(it) + onPorts(it);
-    return html`<${FilterLine} label="Filter intentions" />
-      ${rows.length > 0 && html`<${Table} label="Intentions" columns=${COLUMNS} rows=${rows} rowKey=${rowKey} />`}${pager}
-      <p class="muted">An exact callee beats <code>*</code>, then the more exact caller does, then an intention with ports. Among equals, deny wins.</p>`;
+    return (
+      <>
+        <FilterLine label="Filter intentions" />
+        {rows.length > 0 && <Table label="Intentions" columns={COLUMNS} rows={rows} rowKey={rowKey} />}
+        {pager}
+        <p class="muted">
+          An exact callee beats <code>*</code>, then the more exact caller does, then an intention with ports. Among
+          equals, deny wins.
+        </p>
+      </>
+    );
   });

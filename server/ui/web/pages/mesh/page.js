@@ -4,27 +4,36 @@ import { bytes, compareNames, count, number } from "../../core/format.js";
 import { FilterLine, Table } from "../../core/list.js";
 import { Action, Command, Empty, loaded, Notice, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useMemo, useRef } from "../../lib/core.js";
+import { useMemo, useRef } from "../../lib/core.js";
 import { isSearched, none, pageOf } from "../cluster/parts.js";
 import { USAGE_EVERY_MS } from "../usage.js";
 import { fullName, nameCell, pairKey, pairText, rateOf } from "./calls.js";
 import { CallGraph } from "./graph.js";
 import { actionOf, createIntention, decide, Intentions, useIntentions } from "./intentions.js";
 
+/** @import {Link} from "../../core/parts.js" */
 /** @import {Intention, MeshEdge, MeshGraph} from "../../core/api_types.js" */
 
 const MAX_NAMED_NODES = 5;
 
 /** @type {(amount: number, tone: string) => import("preact").ComponentChildren} */
-const failures = (amount, tone) => (amount ? html`<strong class="toned ${tone}">${number(amount)}</strong>` : none);
+const failures = (amount, tone) => (amount ? <strong class={`toned ${tone}`}>{number(amount)}</strong> : none);
 
 /** @param {{edge: MeshEdge, intentions?: Intention[]}} props */
 function Decisions({ edge: { Source, Destination }, intentions }) {
   // The pairs beyond the limit are summed up as `other`, which is in no namespace.
   if (!Destination.Namespace) return null;
   const pair = { Source, Destination, Description: intentions?.find((it) => !it.Ports?.length)?.Description };
-  return html`<${Action} small label="Allow ${pairText(pair)}" onClick=${() => decide({ ...pair, Action: "allow" })}>Allow<//>
-    <${Action} small kind="danger" label="Deny ${pairText(pair)}" onClick=${() => decide({ ...pair, Action: "deny" })}>Deny<//>`;
+  return (
+    <>
+      <Action small label={`Allow ${pairText(pair)}`} onClick={() => decide({ ...pair, Action: "allow" })}>
+        Allow
+      </Action>
+      <Action small kind="danger" label={`Deny ${pairText(pair)}`} onClick={() => decide({ ...pair, Action: "deny" })}>
+        Deny
+      </Action>
+    </>
+  );
 }
 
 /** @param {{rows: MeshEdge[], seconds: number}} props */
@@ -49,10 +58,10 @@ function CallTable({ rows, seconds }) {
     {
       title: "Actions",
       kind: "actions",
-      cell: (it) => html`<${Decisions} edge=${it} intentions=${byPair.get(pairKey(it))} />`,
+      cell: (it) => <Decisions edge={it} intentions={byPair.get(pairKey(it))} />,
     },
   ];
-  return html`<${Table} label="Calls" columns=${columns} rows=${rows} rowKey=${pairKey} />`;
+  return <Table label="Calls" columns={columns} rows={rows} rowKey={pairKey} />;
 }
 
 /** @param {{edges: MeshEdge[], seconds: number}} props */
@@ -64,25 +73,53 @@ function FilteredCalls({ edges, seconds }) {
     // Not by a figure: the buttons act at once, so rows must not change places.
     .sort((a, b) => compareNames(pairKey(a), pairKey(b)));
   const [rows, pager] = pageOf(found, "calls");
-  const choice = html`<span class="one-line">From and to <strong>${chosen}</strong></span>
-    <button type="button" class="button" onClick=${() => setParams({ of: "", nextToken: "" })}>Show all</button>`;
-  return html`<${FilterLine} label="Filter calls" hint="Filter by name, “errors” or “denied”">${chosen && choice}<//>
-    ${rows.length > 0 && html`<${CallGraph} edges=${found} seconds=${seconds} /><${CallTable} key=${chosen} rows=${rows} seconds=${seconds} />`}${pager}`;
+  const choice = (
+    <>
+      <span class="one-line">
+        From and to <strong>{chosen}</strong>
+      </span>
+      <button type="button" class="button" onClick={() => setParams({ of: "", nextToken: "" })}>
+        Show all
+      </button>
+    </>
+  );
+  return (
+    <>
+      <FilterLine label="Filter calls" hint="Filter by name, “errors” or “denied”">
+        {chosen && choice}
+      </FilterLine>
+      {rows.length > 0 && (
+        <>
+          <CallGraph edges={found} seconds={seconds} />
+          <CallTable key={chosen} rows={rows} seconds={seconds} />
+        </>
+      )}
+      {pager}
+    </>
+  );
 }
 
-const NoCalls = () => html`<${Empty} title="No calls in the last minute">
-  <p>Groups with this block call each other by the names of their services, such as <code>db:5432</code>, from any node:</p>
-  <${Command} text=${'network { mode = "mesh" }'} />
-  <p>If you expect a call here, this command tries it and names the step that fails:</p>
-  <${Command} text="orch mesh check web db:5432" />
-<//>`;
+const NoCalls = () => (
+  <Empty title="No calls in the last minute">
+    <p>
+      Groups with this block call each other by the names of their services, such as <code>db:5432</code>, from any
+      node:
+    </p>
+    <Command text={'network { mode = "mesh" }'} />
+    <p>If you expect a call here, this command tries it and names the step that fails:</p>
+    <Command text="orch mesh check web db:5432" />
+  </Empty>
+);
 
 /** @param {{names: string[]}} props */
-const MissingNodes = ({
-  names,
-}) => html`<${Notice} tone="warn" title="Calls from ${count(names.length, "node")} are missing">
-  <p>No figures came from ${names.slice(0, MAX_NAMED_NODES).join(", ")}${names.length > MAX_NAMED_NODES && " and others"}.</p>
-<//>`;
+const MissingNodes = ({ names }) => (
+  <Notice tone="warn" title={`Calls from ${count(names.length, "node")} are missing`}>
+    <p>
+      No figures came from {names.slice(0, MAX_NAMED_NODES).join(", ")}
+      {names.length > MAX_NAMED_NODES && " and others"}.
+    </p>
+  </Notice>
+);
 
 /**
  * Holds back an answer with other pairs while the mouse is on a row's buttons. It could move another pair under a click.
@@ -99,21 +136,24 @@ function useSteadyPairs(latest) {
 
 function Calls() {
   const read = useRead("/orch/mesh", { params: { namespace: namespace() }, every: USAGE_EVERY_MS });
-  return loaded(
-    { ...read, data: useSteadyPairs(read.data) },
-    "the calls",
-    (mesh) => html`${!!mesh.MissingNodes?.length && html`<${MissingNodes} names=${mesh.MissingNodes} />`}
-      ${mesh.Edges?.length ? html`<${FilteredCalls} edges=${mesh.Edges} seconds=${mesh.Seconds} />` : html`<${NoCalls} />`}`,
-  );
+  return loaded({ ...read, data: useSteadyPairs(read.data) }, "the calls", (mesh) => (
+    <>
+      {!!mesh.MissingNodes?.length && <MissingNodes names={mesh.MissingNodes} />}
+      {mesh.Edges?.length ? <FilteredCalls edges={mesh.Edges} seconds={mesh.Seconds} /> : <NoCalls />}
+    </>
+  ));
 }
 
 /** @param {{tab: string}} props */
 export default function Mesh({ tab }) {
+  /** @type {Link[]} */
   const tabs = [
     ["Calls of the last minute", link(["mesh"])],
     ["Intentions", link(["mesh", "intentions"])],
   ];
-  return html`<${Page} title="Mesh" tabs=${tabs} actions=${html`<${Action} onClick=${createIntention}>Create an intention<//>`}>
-    <${tab === "intentions" ? Intentions : Calls} />
-  <//>`;
+  return (
+    <Page title="Mesh" tabs={tabs} actions={<Action onClick={createIntention}>Create an intention</Action>}>
+      {tab === "intentions" ? <Intentions /> : <Calls />}
+    </Page>
+  );
 }

@@ -4,7 +4,7 @@ import { ask } from "../../core/dialog.js";
 import { count } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Command, loaded, Notice, State, Time } from "../../core/parts.js";
-import { html, useState } from "../../lib/core.js";
+import { useState } from "../../lib/core.js";
 import { entered, Field, namespaceTag, useAnswer } from "../cluster/parts.js";
 
 /** @import {Body, DrainMove, NamedNode, Route} from "../../core/api_types.js" */
@@ -28,7 +28,7 @@ const OUTCOMES = { moves: "good", stops: "warn", runs_until_deadline: "busy", no
 const named = (nodes) => (nodes.length === 1 ? nodes[0].Name : count(nodes.length, "node"));
 
 /** @param {NamedNode[]} nodes */
-const names = (nodes) => nodes.length > 1 && html`<p class="muted">${nodes.map((node) => node.Name).join(", ")}</p>`;
+const names = (nodes) => nodes.length > 1 && <p class="muted">{nodes.map((node) => node.Name).join(", ")}</p>;
 
 const drainRoute = (/** @type {string} */ id) => path("/node/{node_id}/drain", id);
 const eligibilityRoute = (/** @type {string} */ id) => path("/node/{node_id}/eligibility", id);
@@ -61,13 +61,18 @@ const isStuck = (move) => move.Outcome === "no_room";
 const MOVES = [
   {
     title: "Job and group",
-    cell: (it) => html`${it.JobID} <span class="muted">${it.Group}</span> ${namespaceTag(it.Namespace)}`,
+    cell: (it) => (
+      <>
+        {it.JobID} <span class="muted">{it.Group}</span> {namespaceTag(it.Namespace)}
+      </>
+    ),
   },
   { title: "Count", kind: "number", cell: (it) => it.Count },
   {
     title: "Outcome",
-    cell: (it) =>
-      html`<${State} of=${isStuck(it) ? "cannot move" : it.Outcome.replaceAll("_", " ")} tone=${OUTCOMES[it.Outcome] ?? "idle"} />`,
+    cell: (it) => (
+      <State of={isStuck(it) ? "cannot move" : it.Outcome.replaceAll("_", " ")} tone={OUTCOMES[it.Outcome] ?? "idle"} />
+    ),
   },
   { title: "Details", kind: "wide wrap", cell: (it) => it.Text },
 ];
@@ -75,44 +80,80 @@ const MOVES = [
 /** @param {{node: NamedNode, body: DrainBody, all: NamedNode[]}} props `all` are the nodes to drain. */
 function Preview({ node, body, all }) {
   const read = useAnswer(() => put(path("/orch/node/{node_id}/drain-preview", node.ID), body), JSON.stringify(body));
-  return html`${all.length > 1 && html`<h3>${node.Name}</h3>`}${loaded(read, "the preview", ({ Moves, Volumes }) => {
-    const volumes = Volumes?.map((text) => html`<p>${text}.</p>`);
-    if (!Moves?.length)
-      return html`<p class="muted">No allocation that you may read runs on ${node.Name}.</p>${volumes}`;
-    const stuck = Moves.reduce((sum, it) => sum + (isStuck(it) ? it.Count : 0), 0);
-    const closing = all.filter(({ Name }) => Name !== node.Name && Moves.some((it) => it.Nodes?.includes(Name)));
-    return html`${closing.length > 0 && html`<${Notice} tone="bad" title="This counts on ${named(closing)}, which you also drain" />`}
-      ${stuck > 0 && html`<${Notice} tone="bad" title="No other node can take ${count(stuck, "allocation")}" />`}
-      <${Table} label="Allocations of ${node.Name}" columns=${MOVES} rowKey=${JSON.stringify}
-        rows=${Moves.toSorted((a, b) => Number(isStuck(b)) - Number(isStuck(a)))} />${volumes}`;
-  })}`;
+  return (
+    <>
+      {all.length > 1 && <h3>{node.Name}</h3>}
+      {loaded(read, "the preview", ({ Moves, Volumes }) => {
+        const volumes = Volumes?.map((text) => <p>{text}.</p>);
+        if (!Moves?.length)
+          return (
+            <>
+              <p class="muted">No allocation that you may read runs on {node.Name}.</p>
+              {volumes}
+            </>
+          );
+        const stuck = Moves.reduce((sum, it) => sum + (isStuck(it) ? it.Count : 0), 0);
+        const closing = all.filter(({ Name }) => Name !== node.Name && Moves.some((it) => it.Nodes?.includes(Name)));
+        return (
+          <>
+            {closing.length > 0 && (
+              <Notice tone="bad" title={`This counts on ${named(closing)}, which you also drain`} />
+            )}
+            {stuck > 0 && <Notice tone="bad" title={`No other node can take ${count(stuck, "allocation")}`} />}
+            <Table
+              label={`Allocations of ${node.Name}`}
+              columns={MOVES}
+              rowKey={JSON.stringify}
+              rows={Moves.toSorted((a, b) => Number(isStuck(b)) - Number(isStuck(a)))}
+            />
+            {volumes}
+          </>
+        );
+      })}
+    </>
+  );
 }
 
 /** @param {{nodes: NamedNode[]}} props */
 function DrainForm({ nodes }) {
   const [seconds, setSeconds] = useState(DEADLINES[0][0]);
   const [keeps, setKeeps] = useState(false);
-  const choose = (/** @type {{target: HTMLSelectElement}} */ event) => setSeconds(event.target.value);
-  return html`<p>A draining node takes no new allocations, and those that it has move to other nodes.</p>
-    ${names(nodes)}
-    <${Field} label="Deadline" name="deadline" options=${DEADLINES} value=${seconds} onChange=${choose} hint="What still runs then is stopped." />
-    <label class="choice"><input type="checkbox" name="keep" checked=${keeps} onChange=${() => setKeeps(!keeps)} />Keep system jobs running</label>
-    ${
-      nodes.length > 1 &&
-      html`<${Notice} tone="warn" title="Each preview assumes that the other nodes stay">
-      <p>Together they may need more room.${nodes.length > PREVIEWED_NODES && ` Only the first ${PREVIEWED_NODES} are shown.`}</p>
-    <//>`
-    }
-    ${nodes
-      .slice(0, PREVIEWED_NODES)
-      .map((node) => html`<${Preview} node=${node} body=${drainBody(seconds, keeps)} all=${nodes} />`)}`;
+  return (
+    <>
+      <p>A draining node takes no new allocations, and those that it has move to other nodes.</p>
+      {names(nodes)}
+      <Field
+        label="Deadline"
+        name="deadline"
+        options={DEADLINES}
+        value={seconds}
+        onChange={(event) => setSeconds(event.currentTarget.value)}
+        hint="What still runs then is stopped."
+      />
+      <label class="choice">
+        <input type="checkbox" name="keep" checked={keeps} onChange={() => setKeeps(!keeps)} />
+        Keep system jobs running
+      </label>
+      {nodes.length > 1 && (
+        <Notice tone="warn" title="Each preview assumes that the other nodes stay">
+          <p>
+            Together they may need more room.
+            {nodes.length > PREVIEWED_NODES && ` Only the first ${PREVIEWED_NODES} are shown.`}
+          </p>
+        </Notice>
+      )}
+      {nodes.slice(0, PREVIEWED_NODES).map((node) => (
+        <Preview node={node} body={drainBody(seconds, keeps)} all={nodes} />
+      ))}
+    </>
+  );
 }
 
 /** @param {NamedNode[]} nodes */
 export const drain = (nodes) =>
   ask({
     title: `Drain ${named(nodes)}?`,
-    body: html`<${DrainForm} nodes=${nodes} />`,
+    body: <DrainForm nodes={nodes} />,
     action: "Drain",
     danger: true,
     run: (form) =>
@@ -123,8 +164,15 @@ export const drain = (nodes) =>
 export const cancelDrain = (node) =>
   ask({
     title: `Cancel the drain of ${node.Name}?`,
-    body: html`<p>Allocations that are still there stay. Those that have moved do not return.</p>
-    <label class="choice"><input type="checkbox" name="eligible" defaultChecked />Take new allocations again</label>`,
+    body: (
+      <>
+        <p>Allocations that are still there stay. Those that have moved do not return.</p>
+        <label class="choice">
+          <input type="checkbox" name="eligible" defaultChecked />
+          Take new allocations again
+        </label>
+      </>
+    ),
     action: "End the drain",
     run: (form) =>
       putEach([node], drainRoute, { DrainSpec: null, MarkEligible: form.has("eligible") }).then(
@@ -136,8 +184,16 @@ export const cancelDrain = (node) =>
 export const setEligibility = (nodes, Eligibility) =>
   ask({
     title: `Make ${named(nodes)} ${Eligibility}?`,
-    body: html`<p>${Eligibility === "eligible" ? "New allocations may be placed there." : "No new allocations are placed there. Running ones stay."}</p>
-    ${names(nodes)}`,
+    body: (
+      <>
+        <p>
+          {Eligibility === "eligible"
+            ? "New allocations may be placed there."
+            : "No new allocations are placed there. Running ones stay."}
+        </p>
+        {names(nodes)}
+      </>
+    ),
     action: `Make ${Eligibility}`,
     run: () => putEach(nodes, eligibilityRoute, { Eligibility }).then(() => `Made ${named(nodes)} ${Eligibility}`),
   });
@@ -145,8 +201,12 @@ export const setEligibility = (nodes, Eligibility) =>
 export const addNode = () =>
   ask({
     title: "Add a node",
-    body: html`<p>A machine joins with a token, which is valid for an hour. You get the command to run there.</p>
-    <${Field} label="Number of machines" name="uses" type="number" min="1" max="10000" defaultValue="1" required />`,
+    body: (
+      <>
+        <p>A machine joins with a token, which is valid for an hour. You get the command to run there.</p>
+        <Field label="Number of machines" name="uses" type="number" min="1" max="10000" defaultValue="1" required />
+      </>
+    ),
     action: "Create a join token",
     run: async (form) => {
       const servers = await get("/status/peers");
@@ -154,9 +214,19 @@ export const addNode = () =>
       const isLocal = servers.every((it) => /^(127\.|\[::1\])/.test(it));
       ask({
         title: "Run this on the new machine",
-        body: html`<${Command} text="ORCH_JOIN_TOKEN=${Token} orch agent -client -data-dir=/var/lib/orch -servers=${servers.join(",")}" />
-        <p>Run it as root. The token is shown only now, and expires <${Time} at=${ExpirationTime} />.</p>
-        ${isLocal && html`<${Notice} tone="warn" title="The servers have loopback addresses, which other machines cannot reach" />`}`,
+        body: (
+          <>
+            <Command
+              text={`ORCH_JOIN_TOKEN=${Token} orch agent -client -data-dir=/var/lib/orch -servers=${servers.join(",")}`}
+            />
+            <p>
+              Run it as root. The token is shown only now, and expires <Time at={ExpirationTime} />.
+            </p>
+            {isLocal && (
+              <Notice tone="warn" title="The servers have loopback addresses, which other machines cannot reach" />
+            )}
+          </>
+        ),
       });
     },
   });

@@ -5,7 +5,6 @@ import { count, number, short } from "../../core/format.js";
 import { FilterLine, Table } from "../../core/list.js";
 import { Action, Empty, Failure, loaded, Page, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { byId, isSearched, pageOf } from "../cluster/parts.js";
 import { usageColumns, useUsage } from "../usage.js";
 import { addNode, cancelDrain, drain, setEligibility } from "./actions.js";
@@ -34,19 +33,43 @@ function drivers(node) {
     .filter(([, driver]) => driver.Healthy)
     .map(([name]) => name)
     .join(", ");
-  return html`${found.map(([name, it]) => !it.Healthy && html`<span title=${it.HealthDescription}><${State} of=${name} tone="bad" /></span> `)}
-    <span class="muted" title=${healthy}>${healthy}</span>`;
+  return (
+    <>
+      {found.map(
+        ([name, it]) =>
+          !it.Healthy && (
+            <>
+              <span title={it.HealthDescription}>
+                <State of={name} tone="bad" />
+              </span>{" "}
+            </>
+          ),
+      )}
+      <span class="muted" title={healthy}>
+        {healthy}
+      </span>
+    </>
+  );
 }
 
 /** @param {NodeOverview} node */
-const datacenterAndPool = (node) =>
-  html`${node.Datacenter} ${node.NodePool !== "default" && html`<span class="tag">${node.NodePool}</span>`}`;
+const datacenterAndPool = (node) => (
+  <>
+    {node.Datacenter} {node.NodePool !== "default" && <span class="tag">{node.NodePool}</span>}
+  </>
+);
 
 /** @param {NodeOverview} node */
 const action = (node) =>
-  node.Draining
-    ? html`<${Action} small label="Cancel drain of ${node.Name}" onClick=${() => cancelDrain(node)}>Cancel drain<//>`
-    : html`<${Action} small label="Drain ${node.Name}" onClick=${() => drain([node])}>Drain<//>`;
+  node.Draining ? (
+    <Action small label={`Cancel drain of ${node.Name}`} onClick={() => cancelDrain(node)}>
+      Cancel drain
+    </Action>
+  ) : (
+    <Action small label={`Drain ${node.Name}`} onClick={() => drain([node])}>
+      Drain
+    </Action>
+  );
 
 /** @param {{nodes: NodeOverview[]}} props */
 function NodeTable({ nodes }) {
@@ -68,8 +91,16 @@ function NodeTable({ nodes }) {
   const stubs = useRead(rows.length ? "/nodes" : null, { params: { filter }, watch: ["Node"], keep: true });
   /** @type {import("../../core/list.js").Column<NodeOverview>[]} */
   const columns = [
-    { title: "Node", sort: "name", cell: (it) => html`<a href=${nodeLink(it.ID)} title=${it.Address}>${it.Name}</a>` },
-    { title: "State", sort: "state", cell: (it) => html`<${State} of=${stateOf(it)} />` },
+    {
+      title: "Node",
+      sort: "name",
+      cell: (it) => (
+        <a href={nodeLink(it.ID)} title={it.Address}>
+          {it.Name}
+        </a>
+      ),
+    },
+    { title: "State", sort: "state", cell: (it) => <State of={stateOf(it)} /> },
     {
       title: "Allocations",
       sort: "allocations",
@@ -92,12 +123,23 @@ function NodeTable({ nodes }) {
     { label: "Make eligible", run: (ticked) => setEligibility(ticked, "eligible") },
   ];
   const rowName = (/** @type {NodeOverview} */ it) => it.Name;
-  return html`<${FilterLine} label="Filter nodes" hint="Filter by name, state, datacenter, pool or version" />
-    ${
-      rows.length > 0 &&
-      html`<${Table} label="Nodes" columns=${columns} rows=${rows} rowKey=${byId} rowName=${rowName} bulk=${bulk} defaultSort="state" />`
-    }
-    ${pager}`;
+  return (
+    <>
+      <FilterLine label="Filter nodes" hint="Filter by name, state, datacenter, pool or version" />
+      {rows.length > 0 && (
+        <Table
+          label="Nodes"
+          columns={columns}
+          rows={rows}
+          rowKey={byId}
+          rowName={rowName}
+          bulk={bulk}
+          defaultSort="state"
+        />
+      )}
+      {pager}
+    </>
+  );
 }
 
 export default function Nodes() {
@@ -107,13 +149,25 @@ export default function Nodes() {
     (state) => `${states.filter((it) => it === state).length} ${state}`,
   );
   const note = states.length > 0 && `${count(states.length, "node")}: ${counts.join(", ")}`;
-  return html`<${Page} title="Nodes" note=${note} actions=${html`<${Action} kind="primary" onClick=${addNode}>Add a node<//>`}>
-    ${loaded(read, "nodes", ({ Nodes: nodes }) => {
-      if (!nodes) return html`<${Failure} error=${new ApiError(403, "Permission denied", "permission_denied")} what="nodes" />`;
-      if (nodes.length) return html`<${NodeTable} nodes=${nodes} />`;
-      return html`<${Empty} title="No nodes yet">
-        <p>Nodes are the machines that run tasks. “Add a node” gives the command with which one joins.</p>
-      <//>`;
-    })}
-  <//>`;
+  return (
+    <Page
+      title="Nodes"
+      note={note}
+      actions={
+        <Action kind="primary" onClick={addNode}>
+          Add a node
+        </Action>
+      }
+    >
+      {loaded(read, "nodes", ({ Nodes: nodes }) => {
+        if (!nodes) return <Failure error={new ApiError(403, "Permission denied", "permission_denied")} what="nodes" />;
+        if (nodes.length) return <NodeTable nodes={nodes} />;
+        return (
+          <Empty title="No nodes yet">
+            <p>Nodes are the machines that run tasks. “Add a node” gives the command with which one joins.</p>
+          </Empty>
+        );
+      })}
+    </Page>
+  );
 }

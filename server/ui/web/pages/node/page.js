@@ -5,7 +5,6 @@ import { bytes, count, duration, mebibytes, megahertz, millis } from "../../core
 import { Table } from "../../core/list.js";
 import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { AllocationList } from "../allocation/list.js";
 import { AgentLog } from "../cluster/agent_log.js";
 import { DiskBar, Pairs } from "../cluster/parts.js";
@@ -15,26 +14,37 @@ import { cancelDrain, drain, setEligibility } from "./actions.js";
 import { Metadata } from "./metadata.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Link} from "../../core/parts.js" */
 /** @import {ClientHostVolume, DriverInfo, Node, NodeEvent} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
 /** @param {{node: Node, left?: number}} props */
 function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, Events }, left }) {
-  const deadline = millis(draining?.ForceDeadline)
-    ? html`What still runs is stopped <${Time} at=${draining?.ForceDeadline} />.`
-    : "It has no deadline.";
-  return html`${
-    ["down", "disconnected"].includes(Status) &&
-    html`<${Notice} tone=${Status === "down" ? "bad" : "warn"} title="The node is ${Status}">
-      <p>${StatusDescription || Events?.at(-1)?.Message}</p>
-    <//>`
-  }
-    ${
-      draining &&
-      html`<${Notice} tone="busy" title=${left === undefined ? "Draining" : `Draining: ${count(left, "allocation")} left`}>
-      <p>The drain began <${Time} at=${draining.StartedAt} />. ${deadline} ${draining.IgnoreSystemJobs && "System jobs stay."}</p>
-    <//>`
-    }`;
+  const deadline = millis(draining?.ForceDeadline) ? (
+    <>
+      What still runs is stopped <Time at={draining?.ForceDeadline} />.
+    </>
+  ) : (
+    "It has no deadline."
+  );
+  return (
+    <>
+      {["down", "disconnected"].includes(Status) && (
+        <Notice tone={Status === "down" ? "bad" : "warn"} title={`The node is ${Status}`}>
+          <p>{StatusDescription || Events?.at(-1)?.Message}</p>
+        </Notice>
+      )}
+      {draining && (
+        <Notice tone="busy" title={left === undefined ? "Draining" : `Draining: ${count(left, "allocation")} left`}>
+          <p>
+            The drain began <Time at={draining.StartedAt} />. {deadline}{" "}
+            {draining.IgnoreSystemJobs && "System jobs stay."}
+          </p>
+        </Notice>
+      )}
+    </>
+  );
 }
 
 /** @param {{node: Node}} props */
@@ -44,39 +54,75 @@ function Summary({ node }) {
   const read = useRead(node.Status === "ready" ? "/client/stats" : null, { params: { node_id: node.ID }, every: 2000 });
   const stats = read.error ? undefined : read.data;
   const { LastDrain: last, NodeResources: resources } = node;
-  return html`<${Trouble} node=${node} left=${room?.Allocations} />
-    <${Facts} facts=${[
-      ["ID", html`<${Id} id=${node.ID} />`],
-      ["Address", node.HTTPAddr],
-      ["Datacenter", node.Datacenter],
-      ["Pool", node.NodePool],
-      ["Class", node.NodeClass],
-      ["Version", room?.Version],
-      ["Up for", stats && duration(stats.Uptime * 1000)],
-      ["Last drain", last && !node.DrainStrategy && html`${last.Status} <${Time} at=${last.UpdatedAt} />`],
-      ["CPU reserved", room && reservedCpu(room, used)],
-      ["Memory reserved", room && reservedMemory(room, used)],
-      ["Used by allocations", used && `${megahertz(used.CPU)}, ${mebibytes(used.MemoryMB)}`],
-      ["Used by the machine", stats && `${megahertz(stats.CPUTicksConsumed)}, ${bytes(stats.Memory.Used)}`],
-      ["Disk", stats && html`<${DiskBar} size=${stats.AllocDirStats.Size} free=${stats.AllocDirStats.Available} />`],
-    ]} />
-    ${read.error && html`<${Notice} tone="warn" title="The node does not say what it uses"><p>${read.error.message}</p><//>`}
-    <${History} title="Usage of the machine" route=${path("/orch/node/{node_id}/stats", node.ID)} requests=${false} isOptional=${node.Status !== "ready"}
-      limits=${{ cpu: resources?.Cpu.CpuShares, memory: resources?.Memory.MemoryMB, name: "in all" }} />
-    <${Section} title="Allocations">
-      <${AllocationList} route="/allocations" params=${{ namespace: "*", node_id: node.ID, sort: "live" }} watch=${["Allocation"]} showJob
-        showNode=${false} empty=${html`<${Empty} title="No allocations"><p>The scheduler has placed nothing here that you may read.</p><//>`} />
-    <//>`;
+  return (
+    <>
+      <Trouble node={node} left={room?.Allocations} />
+      <Facts
+        facts={[
+          ["ID", <Id id={node.ID} />],
+          ["Address", node.HTTPAddr],
+          ["Datacenter", node.Datacenter],
+          ["Pool", node.NodePool],
+          ["Class", node.NodeClass],
+          ["Version", room?.Version],
+          ["Up for", stats && duration(stats.Uptime * 1000)],
+          [
+            "Last drain",
+            last && !node.DrainStrategy && (
+              <>
+                {last.Status} <Time at={last.UpdatedAt} />
+              </>
+            ),
+          ],
+          ["CPU reserved", room && reservedCpu(room, used)],
+          ["Memory reserved", room && reservedMemory(room, used)],
+          ["Used by allocations", used && `${megahertz(used.CPU)}, ${mebibytes(used.MemoryMB)}`],
+          ["Used by the machine", stats && `${megahertz(stats.CPUTicksConsumed)}, ${bytes(stats.Memory.Used)}`],
+          ["Disk", stats && <DiskBar size={stats.AllocDirStats.Size} free={stats.AllocDirStats.Available} />],
+        ]}
+      />
+      {read.error && (
+        <Notice tone="warn" title="The node does not say what it uses">
+          <p>{read.error.message}</p>
+        </Notice>
+      )}
+      <History
+        title="Usage of the machine"
+        route={path("/orch/node/{node_id}/stats", node.ID)}
+        requests={false}
+        isOptional={node.Status !== "ready"}
+        limits={{ cpu: resources?.Cpu.CpuShares, memory: resources?.Memory.MemoryMB, name: "in all" }}
+      />
+      <Section title="Allocations">
+        <AllocationList
+          route="/allocations"
+          params={{ namespace: "*", node_id: node.ID, sort: "live" }}
+          watch={["Allocation"]}
+          showJob
+          showNode={false}
+          empty={
+            <Empty title="No allocations">
+              <p>The scheduler has placed nothing here that you may read.</p>
+            </Empty>
+          }
+        />
+      </Section>
+    </>
+  );
 }
 
 /** @type {Column<NodeEvent>[]} */
 const EVENTS = [
-  { title: "Time", cell: (it) => html`<${Time} at=${it.Timestamp} />` },
+  { title: "Time", cell: (it) => <Time at={it.Timestamp} /> },
   { title: "Subsystem", cell: (it) => it.Subsystem },
   {
     title: "Event",
     kind: "wide wrap",
-    cell: (it) => html`${it.Message} <span class="muted">${Object.values(it.Details ?? {}).join(", ")}</span>`,
+    cell: (it) => (
+      <>
+        {it.Message} <span class="muted">{Object.values(it.Details ?? {}).join(", ")}</span>
+      </>
+    ),
   },
 ];
 
@@ -85,7 +131,7 @@ const DRIVERS = [
   { title: "Driver", cell: ([name]) => name },
   {
     title: "State",
-    cell: ([, it]) => html`<${State} of=${it.Detected ? (it.Healthy ? "healthy" : "unhealthy") : "not detected"} />`,
+    cell: ([, it]) => <State of={it.Detected ? (it.Healthy ? "healthy" : "unhealthy") : "not detected"} />,
   },
   { title: "Details", kind: "wide wrap", cell: ([, it]) => it.HealthDescription },
 ];
@@ -94,23 +140,26 @@ const DRIVERS = [
 const VOLUMES = [
   {
     title: "Volume",
-    cell: (it) =>
-      it.ID ? html`<a href=${link(["storage"], { search: it.ID, namespace: "*" })}>${it.Name}</a>` : it.Name,
+    cell: (it) => (it.ID ? <a href={link(["storage"], { search: it.ID, namespace: "*" })}>{it.Name}</a> : it.Name),
   },
   { title: "Kind", cell: (it) => (it.ID ? "dynamic" : "configured") },
   { title: "Access", cell: (it) => (it.ReadOnly ? "read only" : "read and write") },
-  { title: "Path", kind: "wide wrap", cell: (it) => html`<code>${it.Path}</code>` },
+  { title: "Path", kind: "wide wrap", cell: (it) => <code>{it.Path}</code> },
 ];
 
-/** @type {<T>(label: string, columns: Column<T>[], rows: T[], hint: string) => unknown} */
+/** @type {<T>(label: string, columns: Column<T>[], rows: T[], hint: string) => Children} */
 const table = (label, columns, rows, hint) =>
-  rows.length
-    ? html`<${Table} label=${label} columns=${columns} rows=${rows} rowKey=${JSON.stringify} />`
-    : html`<${Empty} title="No ${label.toLowerCase()}"><p>${hint}</p><//>`;
+  rows.length ? (
+    <Table label={label} columns={columns} rows={rows} rowKey={JSON.stringify} />
+  ) : (
+    <Empty title={`No ${label.toLowerCase()}`}>
+      <p>{hint}</p>
+    </Empty>
+  );
 
-/** @type {[path: string, title: string, content: (node: Node) => unknown][]} */
+/** @type {[path: string, title: string, content: (node: Node) => Children][]} */
 const TABS = [
-  ["", "Overview", (node) => html`<${Summary} node=${node} />`],
+  ["", "Overview", (node) => <Summary node={node} />],
   [
     "events",
     "Events",
@@ -126,26 +175,41 @@ const TABS = [
     "Volumes",
     (node) => table("Volumes", VOLUMES, Object.values(node.HostVolumes ?? {}), "Create one on the page Volumes."),
   ],
-  ["attributes", "Attributes", (node) => html`<${Pairs} label="Attributes" pairs=${node.Attributes} />`],
-  ["metadata", "Metadata", (node) => html`<${Metadata} node=${node} />`],
-  ["monitor", "Agent log", (node) => html`<${AgentLog} target=${{ node_id: node.ID }} />`],
+  ["attributes", "Attributes", (node) => <Pairs label="Attributes" pairs={node.Attributes} />],
+  ["metadata", "Metadata", (node) => <Metadata node={node} />],
+  ["monitor", "Agent log", (node) => <AgentLog target={{ node_id: node.ID }} />],
 ];
 
 /** @param {{id: string, tab: string}} props */
 export default function NodePage({ id, tab }) {
   const read = useRead(path("/node/{node_id}", id), { watch: [`Node:${id}`] });
   const node = read.data;
+  /** @type {Link[]} */
   const crumbs = [["Nodes", link(["clients"])]];
-  if (!node) return html`<${Page} title="Node" crumbs=${crumbs}>${loaded(read, "the node", () => null)}<//>`;
+  if (!node)
+    return (
+      <Page title="Node" crumbs={crumbs}>
+        {loaded(read, "the node", () => null)}
+      </Page>
+    );
   const [Draining, Eligible] = [!!node.DrainStrategy, node.SchedulingEligibility === "eligible"];
   const other = Eligible ? "ineligible" : "eligible";
-  const actions = Draining
-    ? html`<${Action} onClick=${() => cancelDrain(node)}>Cancel drain<//>`
-    : html`<${Action} onClick=${() => setEligibility([node], other)}>Make ${other}<//>
-        <${Action} kind="danger" onClick=${() => drain([node])}>Drain<//>`;
+  const actions = Draining ? (
+    <Action onClick={() => cancelDrain(node)}>Cancel drain</Action>
+  ) : (
+    <>
+      <Action onClick={() => setEligibility([node], other)}>Make {other}</Action>
+      <Action kind="danger" onClick={() => drain([node])}>
+        Drain
+      </Action>
+    </>
+  );
+  /** @type {Link[]} */
   const tabs = TABS.map(([part, title]) => [title, part ? nodeLink(id, part) : nodeLink(id)]);
   const state = stateOf({ Status: node.Status, Draining, Eligible });
-  return html`<${Page} title=${node.Name} state=${state} crumbs=${crumbs} actions=${actions} tabs=${tabs}>
-    ${(TABS.find(([part]) => part === tab) ?? TABS[0])[2](node)}
-  <//>`;
+  return (
+    <Page title={node.Name} state={state} crumbs={crumbs} actions={actions} tabs={tabs}>
+      {(TABS.find(([part]) => part === tab) ?? TABS[0])[2](node)}
+    </Page>
+  );
 }

@@ -2,7 +2,6 @@
 import { mebibytes, megahertz } from "../../core/format.js";
 import { Bar } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 
 /** @import {NodeOverview, UsageRow} from "../../core/api_types.js" */
 
@@ -15,10 +14,11 @@ export const stateOf = ({ Status, Draining, Eligible }) =>
   Status !== "ready" ? Status : Draining ? "draining" : Eligible ? Status : "ineligible";
 
 /** @type {(value: number, max: number, format: (amount: number) => string, used?: number) => import("preact").ComponentChildren} */
-export const share = (value, max, format, used) =>
-  html`<${Bar} value=${value} used=${used} max=${max} tone=${value > 0.9 * max ? "warn" : undefined}>
-    ${format(value)} <span class="muted">of ${format(max)}</span>
-  <//>`;
+export const share = (value, max, format, used) => (
+  <Bar value={value} used={used} max={max} tone={value > 0.9 * max ? "warn" : undefined}>
+    {format(value)} <span class="muted">of {format(max)}</span>
+  </Bar>
+);
 
 /** @type {(node: NodeOverview, used?: UsageRow) => import("preact").ComponentChildren} */
 export const reservedCpu = (node, used) => share(node.ReservedCPU, node.CPU, megahertz, used?.CPU ?? 0);

@@ -4,7 +4,6 @@ import { short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Id, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { jobOf, statusMessage, stateOf } from "../allocation/state.js";
 
 /** @import {AllocListStub} from "../../core/api_types.js" */
@@ -13,23 +12,29 @@ const ROWS = 10;
 
 /** @type {import("../../core/list.js").Column<AllocListStub>[]} */
 const COLUMNS = [
-  { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.ModifyTime} />` },
-  { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
+  { title: "When", kind: "muted", cell: (it) => <Time at={it.ModifyTime} /> },
+  { title: "Allocation", cell: (it) => <Id id={it.ID} href={allocationLink(it.ID)} /> },
   {
     title: "Job and group",
-    cell: (it) =>
-      html`<a href=${jobLink(jobOf(it))} title="Namespace ${it.Namespace}">${it.JobID}</a> <span class="muted">${it.TaskGroup}</span>`,
+    cell: (it) => (
+      <>
+        <a href={jobLink(jobOf(it))} title={`Namespace ${it.Namespace}`}>
+          {it.JobID}
+        </a>{" "}
+        <span class="muted">{it.TaskGroup}</span>
+      </>
+    ),
   },
-  { title: "State", cell: (it) => html`<${State} of=${stateOf(it)} />` },
+  { title: "State", cell: (it) => <State of={stateOf(it)} /> },
   {
     title: "Cause, or last event",
     kind: "wide",
-    cell: (it) => html`<span title=${statusMessage(it).text}>${statusMessage(it).text}</span>`,
+    cell: (it) => <span title={statusMessage(it).text}>{statusMessage(it).text}</span>,
   },
   {
     title: "Node",
     kind: "minor",
-    cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName || short(it.NodeID)}</a>`,
+    cell: (it) => <a href={nodeLink(it.NodeID)}>{it.NodeName || short(it.NodeID)}</a>,
   },
 ];
 
@@ -39,9 +44,15 @@ export function LastChanges() {
     watch: ["Allocation"],
   });
   return (
-    !!data?.length &&
-    html`<${Section} title="Last changes">
-    <${Table} label="Allocations that changed last" columns=${COLUMNS} rows=${data} rowKey=${(/** @type {AllocListStub} */ it) => it.ID} />
-  <//>`
+    !!data?.length && (
+      <Section title="Last changes">
+        <Table
+          label="Allocations that changed last"
+          columns={COLUMNS}
+          rows={data}
+          rowKey={(/** @type {AllocListStub} */ it) => it.ID}
+        />
+      </Section>
+    )
   );
 }

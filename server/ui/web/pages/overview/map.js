@@ -5,7 +5,7 @@ import { theme } from "../../core/frame.js";
 import { FilterLine, searchText } from "../../core/list.js";
 import { Bar, Empty, Section, State, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useEffect, useRef } from "../../lib/core.js";
+import { useEffect, useRef } from "../../lib/core.js";
 
 /** @import {AllocTile, ClusterProblem, NodeOverview, UsageRow} from "../../core/api_types.js" */
 /** @import {UsageOf} from "../usage.js" */
@@ -22,28 +22,53 @@ const stateOf = (node) =>
   node.Status !== "ready" ? node.Status : node.Draining ? "draining" : node.Eligible ? "ready" : "ineligible";
 
 /** @param {{title: string, used?: number, reserved: number, total: number, format: (amount: number) => string}} props */
-const Room = ({ title, used, reserved, total, format }) => html`<div class="room">
-  <span class="muted">${title} ${format(total)}</span>
-  <span>${used !== undefined && `${format(used)} used, `}${format(reserved)} reserved</span>
-  <${Bar} value=${reserved} used=${used ?? 0} max=${total} />
-</div>`;
+const Room = ({ title, used, reserved, total, format }) => (
+  <div class="room">
+    <span class="muted">
+      {title} {format(total)}
+    </span>
+    <span>
+      {used !== undefined && `${format(used)} used, `}
+      {format(reserved)} reserved
+    </span>
+    <Bar value={reserved} used={used ?? 0} max={total} />
+  </div>
+);
 
 /** @param {{node: NodeOverview, used?: UsageRow, toneOfTile: (tile: AllocTile) => string}} props */
 function NodeCard({ node, used, toneOfTile }) {
   const tiles = node.Tiles && node.Tiles.length <= MAX_TILES ? node.Tiles : [];
   // The tiles repeat what the node's page lists, so keyboards and screen readers skip them.
-  return html`<li class="node card ${toneOf(stateOf(node))}" data-row>
-    <div class="section-head"><a href=${nodeLink(node.ID)}>${node.Name}</a><${State} of=${stateOf(node)} /></div>
-    <${Room} title="CPU" used=${used?.CPU} reserved=${node.ReservedCPU} total=${node.CPU} format=${megahertz} />
-    <${Room} title="Memory" used=${used?.MemoryMB} reserved=${node.ReservedMemoryMB} total=${node.MemoryMB} format=${mebibytes} />
-    <div class="tiles ${tiles.length <= 12 ? "named" : ""}" aria-hidden="true" hidden=${!tiles.length}>
-      ${tiles.map(
-        (tile) => html`<a key=${tile.ID} tabindex="-1" class=${toneOfTile(tile)} href=${allocationLink(tile.ID)}
-        title="${tile.JobID}: ${tile.Status}, ${mebibytes(tile.MemoryMB)}">${tiles.length <= 12 && tile.JobID}</a>`,
-      )}
-    </div>
-    <span class="muted">${count(node.Allocations, "allocation")}</span>
-  </li>`;
+  return (
+    <li class={`node card ${toneOf(stateOf(node))}`} data-row>
+      <div class="section-head">
+        <a href={nodeLink(node.ID)}>{node.Name}</a>
+        <State of={stateOf(node)} />
+      </div>
+      <Room title="CPU" used={used?.CPU} reserved={node.ReservedCPU} total={node.CPU} format={megahertz} />
+      <Room
+        title="Memory"
+        used={used?.MemoryMB}
+        reserved={node.ReservedMemoryMB}
+        total={node.MemoryMB}
+        format={mebibytes}
+      />
+      <div class={`tiles ${tiles.length <= 12 ? "named" : ""}`} aria-hidden="true" hidden={!tiles.length}>
+        {tiles.map((tile) => (
+          <a
+            key={tile.ID}
+            tabindex={-1}
+            class={toneOfTile(tile)}
+            href={allocationLink(tile.ID)}
+            title={`${tile.JobID}: ${tile.Status}, ${mebibytes(tile.MemoryMB)}`}
+          >
+            {tiles.length <= 12 && tile.JobID}
+          </a>
+        ))}
+      </div>
+      <span class="muted">{count(node.Allocations, "allocation")}</span>
+    </li>
+  );
 }
 
 /**
@@ -131,7 +156,11 @@ function NodeBoxes(props) {
     if (node) navigate(nodeLink(node.ID));
   };
   const label = `${count(nodes.length, "node")}, ${number(nodes.filter((node) => stateOf(node) === "ready").length)} of them ready`;
-  return html`<div class="card padded"><canvas ref=${element} class="boxes" role="img" aria-label=${label} onPointerMove=${describe} onClick=${open} /></div>`;
+  return (
+    <div class="card padded">
+      <canvas ref={element} class="boxes" role="img" aria-label={label} onPointerMove={describe} onClick={open} />
+    </div>
+  );
 }
 
 /** @type {(node: NodeOverview, word: string) => boolean} */
@@ -165,32 +194,42 @@ export function ClusterMap({ nodes, problems, usageOf }) {
   }
   /** @param {AllocTile} tile */
   const toneOfTile = (tile) => toneOf(problems.find((it) => it.Allocation === tile.ID)?.State ?? tile.Status);
-  const filter = html`<${FilterLine} label="Filter the map" hint="Node, pool, state or job" />`;
-  return html`<${Section} title="Map" aside=${filter}>
-    ${!shown.length && html`<${Empty} title="The filter hides all nodes" />`}
-    ${[...groups]
-      .sort(([a], [b]) => a.localeCompare(b))
-      .map(
-        ([title, own]) => html`<div class="stack" key=${title}>
-      <h3>${title} <span class="muted">· ${count(own.length, "node")} · ${count(
-        own.reduce((sum, it) => sum + it.Allocations, 0),
-        "allocation",
-      )}</span></h3>
-      ${
-        shown.length > MAX_CARDS
-          ? html`<${NodeBoxes} nodes=${own} total=${shown.length} usageOf=${usageOf} />`
-          : html`<ul class="nodes">
-            ${own.map((node) => html`<${NodeCard} key=${node.ID} node=${node} used=${usageOf(node)} toneOfTile=${toneOfTile} />`)}
-          </ul>`
-      }
-    </div>`,
+  const filter = <FilterLine label="Filter the map" hint="Node, pool, state or job" />;
+  return (
+    <Section title="Map" aside={filter}>
+      {!shown.length && <Empty title="The filter hides all nodes" />}
+      {[...groups]
+        .sort(([a], [b]) => a.localeCompare(b))
+        .map(([title, own]) => (
+          <div class="stack" key={title}>
+            <h3>
+              {title}{" "}
+              <span class="muted">
+                · {count(own.length, "node")} ·{" "}
+                {count(
+                  own.reduce((sum, it) => sum + it.Allocations, 0),
+                  "allocation",
+                )}
+              </span>
+            </h3>
+            {shown.length > MAX_CARDS ? (
+              <NodeBoxes nodes={own} total={shown.length} usageOf={usageOf} />
+            ) : (
+              <ul class="nodes">
+                {own.map((node) => (
+                  <NodeCard key={node.ID} node={node} used={usageOf(node)} toneOfTile={toneOfTile} />
+                ))}
+              </ul>
+            )}
+          </div>
+        ))}
+      {shown.length > MAX_CARDS && (
+        <p class="muted">
+          A box is a node, and its number counts allocations. It fills with CPU or memory, whichever is fuller: pale is
+          reserved, solid is used.
+          <br />× is down, ↓ draining, ! takes no new work.
+        </p>
       )}
-    ${
-      shown.length > MAX_CARDS &&
-      html`<p class="muted">
-      A box is a node, and its number counts allocations. It fills with CPU or memory, whichever is fuller: pale is reserved, solid is used.<br />
-      × is down, ↓ draining, ! takes no new work.
-    </p>`
-    }
-  <//>`;
+    </Section>
+  );
 }

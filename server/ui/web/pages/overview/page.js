@@ -3,7 +3,6 @@ import { jobLink, link, logsLink, namespace } from "../../core/address.js";
 import { count, mebibytes, megahertz, number } from "../../core/format.js";
 import { Action, Bar, Command, Notice, Page, Section, Sentence, State, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { FirstApplications } from "../apps/list.js";
 import { useServerHealth } from "../cluster/server_health.js";
 import { lazy } from "../job/lazy.js";
@@ -13,6 +12,7 @@ import { useUsage } from "../usage.js";
 import { LastChanges } from "./changes.js";
 import { ClusterMap } from "./map.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {ClusterProblem, NodeOverview, Overview} from "../../core/api_types.js" */
 
 const Remedy = lazy(() => import("../job/remedy.js"));
@@ -24,19 +24,34 @@ function ProblemRow({ problem }) {
   const href = link(problem.Page.split("/").map(decodeURIComponent));
   const name = isJob ? ID : Name || "Servers";
   const promote = async () => (await import("../job/actions.js")).promoteLatest(problem);
-  return html`<li data-row>
-    <${State} of=${problem.State} />
-    <div class="problem-text">
-      <div><a href=${href}>${name}</a> ${Namespace && Namespace !== "default" && html`<span class="tag">${Namespace}</span>`} <strong>${Title}</strong></div>
-      <p class="muted"><${Sentence} text=${Text} /></p>
-      ${problem.Command && !isJob && html`<${Command} text=${problem.Command} />`}
-    </div>
-    <div class="row">
-      ${isJob && html`<${Remedy} small job=${problem} cause=${problem.Cause} command=${problem.Command} />`}
-      ${Kind === "deployment" && problem.Command.includes("promote") && html`<${Action} small label="Promote ${name}" onClick=${promote}>Promote<//>`}
-      ${isJob && problem.Allocation && html`<a class="button small" data-key="l" href=${logsLink(problem)} aria-label="Log of ${name}">Log</a>`}
-    </div>
-  </li>`;
+  return (
+    <li data-row>
+      <State of={problem.State} />
+      <div class="problem-text">
+        <div>
+          <a href={href}>{name}</a> {Namespace && Namespace !== "default" && <span class="tag">{Namespace}</span>}{" "}
+          <strong>{Title}</strong>
+        </div>
+        <p class="muted">
+          <Sentence text={Text} />
+        </p>
+        {problem.Command && !isJob && <Command text={problem.Command} />}
+      </div>
+      <div class="row">
+        {isJob && <Remedy small job={problem} cause={problem.Cause} command={problem.Command} />}
+        {Kind === "deployment" && problem.Command.includes("promote") && (
+          <Action small label={`Promote ${name}`} onClick={promote}>
+            Promote
+          </Action>
+        )}
+        {isJob && problem.Allocation && (
+          <a class="button small" data-key="l" href={logsLink(problem)} aria-label={`Log of ${name}`}>
+            Log
+          </a>
+        )}
+      </div>
+    </li>
+  );
 }
 
 const MAX_ADDRESSES = 6;
@@ -52,17 +67,24 @@ function Addresses() {
   }
   const routes = [...byGroup.values()];
   return (
-    routes.length > 0 &&
-    html`<${Section} title="Addresses" aside=${routes.length > MAX_ADDRESSES && html`<a href=${link(["services", "routes"])}>All ${number(routes.length)}</a>`}>
-      <ul class="addresses">
-        ${routes.slice(0, MAX_ADDRESSES).map(
-          (it) => html`<li class="card padded">
-            <div class="section-head"><a href=${jobLink({ ID: it.JobID, Namespace: it.Namespace })}>${it.JobID}</a><${RouteState} route=${it} /></div>
-            <${Url} url=${it.URLs[0]} />
-          </li>`,
-        )}
-      </ul>
-    <//>`
+    routes.length > 0 && (
+      <Section
+        title="Addresses"
+        aside={routes.length > MAX_ADDRESSES && <a href={link(["services", "routes"])}>All {number(routes.length)}</a>}
+      >
+        <ul class="addresses">
+          {routes.slice(0, MAX_ADDRESSES).map((it) => (
+            <li class="card padded">
+              <div class="section-head">
+                <a href={jobLink({ ID: it.JobID, Namespace: it.Namespace })}>{it.JobID}</a>
+                <RouteState route={it} />
+              </div>
+              <Url url={it.URLs[0]} />
+            </li>
+          ))}
+        </ul>
+      </Section>
+    )
   );
 }
 
@@ -73,42 +95,76 @@ const FAULTS_EVERY_MS = 60_000;
 const MAX_FULL_NODES = 3;
 
 /** @param {{nodes: ClusterProblem[], isAll: boolean}} props */
-const FullNodes = ({ nodes, isAll }) => html`<li data-row>
-  <${State} of="full" />
-  <div class="problem-text">
-    <a href=${link(["clients"], { sort: "reservedCpu" })}>${!isAll && "At least "}${count(nodes.length, "node")}</a>
-    <p>They have little or no room left: ${nodes
-      .slice(0, MAX_FULL_NODES)
-      .map((it) => it.Name)
-      .join(", ")} and others</p>
-  </div>
-</li>`;
+const FullNodes = ({ nodes, isAll }) => (
+  <li data-row>
+    <State of="full" />
+    <div class="problem-text">
+      <a href={link(["clients"], { sort: "reservedCpu" })}>
+        {!isAll && "At least "}
+        {count(nodes.length, "node")}
+      </a>
+      <p>
+        They have little or no room left:{" "}
+        {nodes
+          .slice(0, MAX_FULL_NODES)
+          .map((it) => it.Name)
+          .join(", ")}{" "}
+        and others
+      </p>
+    </div>
+  </li>
+);
 
 /** @param {{overview: Overview}} props */
 function Problems({ overview: { Problems, MoreProblems } }) {
-  if (!Problems?.length) return html`<${Notice} tone="good" title="Nothing needs you" />`;
+  if (!Problems?.length) return <Notice tone="good" title="Nothing needs you" />;
   const full = Problems.filter((it) => it.State === "full");
   const isFolded = full.length > MAX_FULL_NODES;
   const single = Problems.filter((it) => !isFolded || it.State !== "full");
-  return html`<${Section} title="What needs you">
-    <ul class="problems card">
-      ${single.map((it) => html`<${ProblemRow} key="${it.Kind} ${it.Name} ${it.ID}@${it.Namespace} ${it.State === "reverted"}" problem=${it} />`)}
-      ${isFolded && html`<${FullNodes} nodes=${full} isAll=${!MoreProblems} />`}
-    </ul>
-    ${MoreProblems > 0 && html`<p>${number(MoreProblems)} more: see the <a href=${link(["jobs"])}>jobs</a> and <a href=${link(["clients"])}>nodes</a>.</p>`}
-  <//>`;
+  return (
+    <Section title="What needs you">
+      <ul class="problems card">
+        {single.map((it) => (
+          <ProblemRow key={`${it.Kind} ${it.Name} ${it.ID}@${it.Namespace} ${it.State === "reverted"}`} problem={it} />
+        ))}
+        {isFolded && <FullNodes nodes={full} isAll={!MoreProblems} />}
+      </ul>
+      {MoreProblems > 0 && (
+        <p>
+          {number(MoreProblems)} more: see the <a href={link(["jobs"])}>jobs</a> and{" "}
+          <a href={link(["clients"])}>nodes</a>.
+        </p>
+      )}
+    </Section>
+  );
 }
 
-/** @param {{title: string, figure: unknown, children: import("preact").ComponentChildren}} props */
-const Figure = ({ title, figure, children }) =>
-  html`<div class="card padded"><dt>${title}</dt><dd class="figure">${figure}</dd><dd class="row">${children}</dd></div>`;
+/** @param {{title: string, figure: Children, children: Children}} props */
+const Figure = ({ title, figure, children }) => (
+  <div class="card padded">
+    <dt>{title}</dt>
+    <dd class="figure">{figure}</dd>
+    <dd class="row">{children}</dd>
+  </div>
+);
 
 /** @param {{title: string, reserved: number, used?: number, total: number, format: (amount: number) => string}} props */
 function Reserved({ title, reserved, used, total, format }) {
   const percent = (/** @type {number} */ amount) => `${Math.round((100 * amount) / (total || 1))} %`;
-  return html`<${Figure} title=${title} figure=${html`${percent(reserved)} ${used !== undefined && html`<small>${percent(used)} used by jobs</small>`}`}>
-    <${Bar} value=${reserved} used=${used ?? 0} max=${total}>${format(reserved)} of ${format(total)}<//>
-  <//>`;
+  return (
+    <Figure
+      title={title}
+      figure={
+        <>
+          {percent(reserved)} {used !== undefined && <small>{percent(used)} used by jobs</small>}
+        </>
+      }
+    >
+      <Bar value={reserved} used={used ?? 0} max={total}>
+        {format(reserved)} of {format(total)}
+      </Bar>
+    </Figure>
+  );
 }
 
 /** @param {{overview: Overview, usageOf: import("../usage.js").UsageOf}} props */
@@ -119,25 +175,53 @@ function Figures({ overview: { Jobs, Nodes, Allocations }, usageOf }) {
   const sum = (part) => ready.reduce((total, node) => total + part(node), 0);
   /** @param {"CPU" | "MemoryMB"} field */
   const used = (field) => (ready.some(usageOf) ? sum((node) => usageOf(node)?.[field] ?? 0) : undefined);
-  return html`<dl class="figures">
-    <${Figure} title="Jobs" figure=${number(jobs.reduce((total, [, amount]) => total + amount, 0))}>
-      ${jobs.map(([health, amount]) => html`<a href=${link(["jobs"], { search: health })}>${number(amount)} ${health.replaceAll("_", " ")}</a>`)}
-    <//>
-    ${
-      Nodes &&
-      html`<${Figure} title="Nodes ready" figure="${number(ready.length)} / ${number(Nodes.length)}">${count(Allocations, "allocation")} running<//>
-      <${Reserved} title="CPU reserved" used=${used("CPU")} reserved=${sum((it) => it.ReservedCPU)}
-        total=${sum((it) => it.CPU)} format=${megahertz} />
-      <${Reserved} title="Memory reserved" used=${used("MemoryMB")} reserved=${sum((it) => it.ReservedMemoryMB)}
-        total=${sum((it) => it.MemoryMB)} format=${mebibytes} />`
-    }
-  </dl>`;
+  return (
+    <dl class="figures">
+      <Figure title="Jobs" figure={number(jobs.reduce((total, [, amount]) => total + amount, 0))}>
+        {jobs.map(([health, amount]) => (
+          <a href={link(["jobs"], { search: health })}>
+            {number(amount)} {health.replaceAll("_", " ")}
+          </a>
+        ))}
+      </Figure>
+      {Nodes && (
+        <>
+          <Figure title="Nodes ready" figure={`${number(ready.length)} / ${number(Nodes.length)}`}>
+            {count(Allocations, "allocation")} running
+          </Figure>
+          <Reserved
+            title="CPU reserved"
+            used={used("CPU")}
+            reserved={sum((it) => it.ReservedCPU)}
+            total={sum((it) => it.CPU)}
+            format={megahertz}
+          />
+          <Reserved
+            title="Memory reserved"
+            used={used("MemoryMB")}
+            reserved={sum((it) => it.ReservedMemoryMB)}
+            total={sum((it) => it.MemoryMB)}
+            format={mebibytes}
+          />
+        </>
+      )}
+    </dl>
+  );
 }
 
-const NoNodes =
-  () => html`<${Notice} tone="warn" title="No nodes yet" actions=${html`<a class="button" href=${link(["clients"])}>Add a node</a>`}>
-  <p>Jobs run on nodes, and wait until one has joined.</p>
-<//>`;
+const NoNodes = () => (
+  <Notice
+    tone="warn"
+    title="No nodes yet"
+    actions={
+      <a class="button" href={link(["clients"])}>
+        Add a node
+      </a>
+    }
+  >
+    <p>Jobs run on nodes, and wait until one has joined.</p>
+  </Notice>
+);
 
 /** @type {() => ClusterProblem[]} */
 function useServerProblems() {
@@ -162,18 +246,28 @@ function Content({ overview: read }) {
   const usageOf = useUsage("node", overview.Nodes ?? []);
   const hasJobs = Object.values(overview.Jobs ?? {}).some(Boolean);
   // Without nodes no job can run, so adding one comes first.
-  return html`${overview.Nodes?.length === 0 && html`<${NoNodes} />`}
-    ${(hasJobs || !!overview.Problems.length) && html`<${Problems} overview=${overview} />`}
-    <${FirstApplications} />
-    ${hasJobs ? html`<${Figures} overview=${overview} usageOf=${usageOf} />` : html`<${NoJobs} />`}
-    ${hasJobs && html`<${Addresses} />`}
-    ${!!overview.Nodes?.length && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems} usageOf=${usageOf} />`}
-    ${hasJobs && html`<${LastChanges} />`}`;
+  return (
+    <>
+      {overview.Nodes?.length === 0 && <NoNodes />}
+      {(hasJobs || !!overview.Problems.length) && <Problems overview={overview} />}
+      <FirstApplications />
+      {hasJobs ? <Figures overview={overview} usageOf={usageOf} /> : <NoJobs />}
+      {hasJobs && <Addresses />}
+      {!!overview.Nodes?.length && <ClusterMap nodes={overview.Nodes} problems={overview.Problems} usageOf={usageOf} />}
+      {hasJobs && <LastChanges />}
+    </>
+  );
 }
 
 export default function OverviewPage() {
   const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service", "Node", "GitOps"];
   // Failed backups, certificates and notifiers have no events.
   const read = useRead("/orch/overview", { params: { namespace: namespace() }, watch, every: FAULTS_EVERY_MS });
-  return html`<${Page} title="Overview">${loaded(read, "the overview", (overview) => html`<${Content} overview=${overview} />`)}<//>`;
+  return (
+    <Page title="Overview">
+      {loaded(read, "the overview", (overview) => (
+        <Content overview={overview} />
+      ))}
+    </Page>
+  );
 }

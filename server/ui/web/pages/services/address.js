@@ -1,7 +1,6 @@
 // The URLs of routes.
 import { externalLink } from "../../core/address.js";
 import { Copy, State } from "../../core/parts.js";
-import { html } from "../../lib/core.js";
 
 /** @import {ServiceRoute} from "../../core/api_types.js" */
 
@@ -9,10 +8,18 @@ import { html } from "../../lib/core.js";
 const TONES = { asleep: "idle", unserved: "warn", contested: "warn" };
 
 /** @param {{route: ServiceRoute}} props */
-export const RouteState = ({ route }) => html`<${State} of=${route.Status} tone=${TONES[route.Status]} />`;
+export const RouteState = ({ route }) => <State of={route.Status} tone={TONES[route.Status]} />;
 
 /** @param {{url: string}} props A link, unless a browser cannot open it. */
-export const Url = ({ url }) => html`<span class="url">
-  ${externalLink(url) ? html`<a href=${url} target="_blank" rel="noopener noreferrer">${url.replace(/(?<=\/\/[^/]+)\/$/, "")}</a>` : url}
-  <${Copy} text=${url} what="the address ${url}" />
-</span>`;
+export const Url = ({ url }) => (
+  <span class="url">
+    {externalLink(url) ? (
+      <a href={url} target="_blank" rel="noopener noreferrer">
+        {url.replace(/(?<=\/\/[^/]+)\/$/, "")}
+      </a>
+    ) : (
+      url
+    )}
+    <Copy text={url} what={`the address ${url}`} />
+  </span>
+);

@@ -3,7 +3,6 @@ import { get, path } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { short } from "../../core/format.js";
 import { Failure } from "../../core/parts.js";
-import { html } from "../../lib/core.js";
 import { restart, stop } from "../allocation/actions.js";
 
 /** @import {ServiceRegistration} from "../../core/api_types.js" */
@@ -16,7 +15,7 @@ const onAllocations = (label, change) => ({
       [...new Set(instances.map((it) => it.AllocID))].map((id) => get(path("/allocation/{alloc_id}", id))),
     ).then(
       (allocs) => change(allocs),
-      (error) => ask({ title: `${label} allocations?`, body: html`<${Failure} error=${error} />` }),
+      (error) => ask({ title: `${label} allocations?`, body: <Failure error={error} /> }),
     ),
 });
 

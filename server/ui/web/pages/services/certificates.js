@@ -4,7 +4,6 @@ import { count } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Command, Empty, loaded, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { pageOf, useAnswer } from "../cluster/parts.js";
 import { variableLink, variableRoute } from "../variables/shared.js";
 import { readCertificate } from "./x509.js";
@@ -29,24 +28,29 @@ const open = (variable) =>
 
 /** @param {Row} row */
 function timeLeft({ found }) {
-  if (!found) return html`<${State} of="unknown" />`;
+  if (!found) return <State of="unknown" />;
   const [left, lifetime] = [Date.parse(found.ends) - Date.now(), Date.parse(found.ends) - Date.parse(found.begins)];
-  if (left < 0) return html`<${State} of="expired" />`;
+  if (left < 0) return <State of="expired" />;
   // ACME renews when a third is left, so a sixth means that renewals fail.
-  return html`<${State} of=${count(Math.floor(left / DAY_MS), "day")} tone=${left < Math.min(lifetime / 6, 30 * DAY_MS) ? "warn" : "good"} />`;
+  return (
+    <State
+      of={count(Math.floor(left / DAY_MS), "day")}
+      tone={left < Math.min(lifetime / 6, 30 * DAY_MS) ? "warn" : "good"}
+    />
+  );
 }
 
 /** @type {import("../../core/list.js").Column<Row>[]} */
 const COLUMNS = [
   {
     title: "Variable",
-    cell: ({ variable }) => html`<a href=${variableLink(variable)}>${variable.Path.slice(FOLDER.length)}</a>`,
+    cell: ({ variable }) => <a href={variableLink(variable)}>{variable.Path.slice(FOLDER.length)}</a>,
   },
   { title: "Time left", cell: timeLeft },
   {
     title: "Names",
     kind: "wide wrap",
-    cell: ({ found, problem }) => found?.names.join(", ") ?? html`<span class="muted">${problem}</span>`,
+    cell: ({ found, problem }) => found?.names.join(", ") ?? <span class="muted">{problem}</span>,
   },
   { title: "Issuer", kind: "minor", cell: ({ found }) => found?.issuer },
   { title: "Expires", kind: "minor", cell: ({ found }) => found?.ends.slice(0, 10) },
@@ -60,17 +64,27 @@ export function Certificates() {
     shown.map((it) => `${it.Path} ${it.ModifyIndex}`).join(),
   );
   return loaded(listed, "the variables with certificates", () =>
-    shown.length
-      ? loaded(
-          opened,
-          "certificates",
-          (rows) => html`
-          <${Table} label="Certificates" columns=${COLUMNS} rows=${rows} rowKey=${(/** @type {Row} */ it) => it.variable.Path} />${pager}
-          <p class="muted">Certificates in files of nodes are not listed.</p>`,
-        )
-      : html`<${Empty} title="No certificates">
-          <p>None exists that your token may list. The servers order them if they have an <code>acme</code> block. Or store your own:</p>
-          <${Command} text="orch var put ${FOLDER}example_com certificate=@example.com.pem key=@example.com.key" />
-        <//>`,
+    shown.length ? (
+      loaded(opened, "certificates", (rows) => (
+        <>
+          <Table
+            label="Certificates"
+            columns={COLUMNS}
+            rows={rows}
+            rowKey={(/** @type {Row} */ it) => it.variable.Path}
+          />
+          {pager}
+          <p class="muted">Certificates in files of nodes are not listed.</p>
+        </>
+      ))
+    ) : (
+      <Empty title="No certificates">
+        <p>
+          None exists that your token may list. The servers order them if they have an <code>acme</code> block. Or store
+          your own:
+        </p>
+        <Command text={`orch var put ${FOLDER}example_com certificate=@example.com.pem key=@example.com.key`} />
+      </Empty>
+    ),
   );
 }

@@ -4,7 +4,7 @@ import { latency, percentage, rate } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useMemo, useRef } from "../../lib/core.js";
+import { useMemo, useRef } from "../../lib/core.js";
 import { none } from "../cluster/parts.js";
 import History from "../history.js";
 import { USAGE_EVERY_MS } from "../usage.js";
@@ -43,18 +43,29 @@ export function useTraffic(namespace, service) {
 function sparkline(rates) {
   const max = Math.max(...rates) || 1;
   const points = [rates[0], ...rates].map((it, index) => `${index},${1 - it / max}`);
-  return html`<svg class="sparkline" viewBox="0 0 ${rates.length} 1" preserveAspectRatio="none" aria-hidden="true">
-    <polyline points=${points.join(" ")} />
-  </svg>`;
+  return (
+    <svg class="sparkline" viewBox={`0 0 ${rates.length} 1`} preserveAspectRatio="none" aria-hidden="true">
+      <polyline points={points.join(" ")} />
+    </svg>
+  );
 }
 
 /** @param {TrafficRow} it */
-const errorShare = ({ ErrorsPerSecond, RequestsPerSecond }) =>
-  html`<span class=${ErrorsPerSecond ? "toned bad" : "muted"}>${percentage(ErrorsPerSecond, RequestsPerSecond)}</span>`;
+const errorShare = ({ ErrorsPerSecond, RequestsPerSecond }) => (
+  <span class={ErrorsPerSecond ? "toned bad" : "muted"}>{percentage(ErrorsPerSecond, RequestsPerSecond)}</span>
+);
 
 /** @type {[title: string, cell: (it: Series) => import("preact").ComponentChildren][]} */
 const FIGURES = [
-  ["Requests", (it) => html`${sparkline(it.rates)}${rate(it.RequestsPerSecond)}`],
+  [
+    "Requests",
+    (it) => (
+      <>
+        {sparkline(it.rates)}
+        {rate(it.RequestsPerSecond)}
+      </>
+    ),
+  ],
   ["Errors", errorShare],
   ["Median", (it) => latency(it.MedianMs)],
   ["99th percentile", (it) => latency(it.P99Ms)],
@@ -92,15 +103,23 @@ export function ServiceTraffic({ Namespace, Service }) {
     { title: "Router", kind: "wide", cell: (it) => it.Route },
     ...trafficColumns(traffic, (/** @type {Series} */ it) => it),
   ];
-  return html`${
-    job &&
-    html`<${History} title="Requests to the group ${group} of ${job}" route=${path("/orch/job/{job_id}/stats", job)}
-      params=${{ namespace: Namespace, group }} requests usage=${false} isOptional />`
-  }
-    ${
-      routes.length > 0 &&
-      html`<${Section} title="Traffic" aside=${html`<span class="muted">Through the ingress, over the last minute</span>`}>
-      <${Table} label="Traffic by router" columns=${columns} rows=${routes} rowKey=${targetKey} />
-    <//>`
-    }`;
+  return (
+    <>
+      {job && (
+        <History
+          title={`Requests to the group ${group} of ${job}`}
+          route={path("/orch/job/{job_id}/stats", job)}
+          params={{ namespace: Namespace, group }}
+          requests
+          usage={false}
+          isOptional
+        />
+      )}
+      {routes.length > 0 && (
+        <Section title="Traffic" aside={<span class="muted">Through the ingress, over the last minute</span>}>
+          <Table label="Traffic by router" columns={columns} rows={routes} rowKey={targetKey} />
+        </Section>
+      )}
+    </>
+  );
 }

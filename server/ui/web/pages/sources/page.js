@@ -5,7 +5,6 @@ import { ask } from "../../core/dialog.js";
 import { duration } from "../../core/format.js";
 import { Action, Empty, Facts, loaded, Notice, Page, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import {
   AppError,
   AppWarnings,
@@ -20,6 +19,8 @@ import { appLink } from "../apps/parts.js";
 import { PlanView } from "../job/diff.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
 
+/** @import {Fact} from "../../core/parts.js" */
+/** @import {Link} from "../../core/parts.js" */
 /** @import {GitSource, SourceJob} from "../../core/api_types.js" */
 
 const MAX_NAMED = 10;
@@ -49,15 +50,21 @@ function sync(source) {
     confirmed.push(`Stop all jobs whose files are gone: ${named(orphaned)}`);
   ask({
     title: `Sync ${source.Name}?`,
-    body: html`<p>This fetches the newest commit, and applies it.</p>
-      ${drifted.length > 0 && html`<p>It undoes the changes by hand to ${named(drifted)}.</p>`}
-      ${driftedServices.length > 0 && html`<p>It undoes the changes by hand to the services ${named(driftedServices)}.</p>`}
-      ${failed.length > 0 && html`<p>It tries ${named(failed)} again.</p>`}
-      ${waitsForData && html`<${DataLosses} losses=${source.DataLosses} />`}
-      ${
-        confirmed.length > 0 &&
-        html`<label class="choice"><input type="checkbox" name="confirm" />${confirmed.join(". ")}</label>`
-      }`,
+    body: (
+      <>
+        <p>This fetches the newest commit, and applies it.</p>
+        {drifted.length > 0 && <p>It undoes the changes by hand to {named(drifted)}.</p>}
+        {driftedServices.length > 0 && <p>It undoes the changes by hand to the services {named(driftedServices)}.</p>}
+        {failed.length > 0 && <p>It tries {named(failed)} again.</p>}
+        {waitsForData && <DataLosses losses={source.DataLosses} />}
+        {confirmed.length > 0 && (
+          <label class="choice">
+            <input type="checkbox" name="confirm" />
+            {confirmed.join(". ")}
+          </label>
+        )}
+      </>
+    ),
     action: "Sync",
     run: (form) => send(source, "sync", { confirm: form.has("confirm") }).then(() => "Sync requested"),
   });
@@ -67,7 +74,7 @@ function sync(source) {
 const pause = (source) =>
   ask({
     title: `Pause ${source.Name}?`,
-    body: html`<p>Its jobs go on running. No commit is applied and no change is undone until you resume it.</p>`,
+    body: <p>Its jobs go on running. No commit is applied and no change is undone until you resume it.</p>,
     action: "Pause",
     run: () => send(source, "pause").then(() => `${source.Name} is paused`),
   });
@@ -76,30 +83,35 @@ const pause = (source) =>
 const resume = (source) =>
   ask({
     title: `Resume ${source.Name}?`,
-    body: html`<p>This applies the newest commit${source.Settings.Heal && ", and undoes all changes by hand"}.</p>`,
+    body: <p>This applies the newest commit{source.Settings.Heal && ", and undoes all changes by hand"}.</p>,
     action: "Resume",
     run: () => send(source, "resume").then(() => `${source.Name} follows git again`),
   });
 
 /** @type {import("../../core/list.js").Column<SourceJob>} */
-const COMMIT_COLUMN = { title: "Commit", kind: "minor", cell: (it) => html`<${Commit} id=${it.Commit} />` };
+const COMMIT_COLUMN = { title: "Commit", kind: "minor", cell: (it) => <Commit id={it.Commit} /> };
 const COLUMNS = [...JOB_COLUMNS.slice(0, -1), COMMIT_COLUMN, ...JOB_COLUMNS.slice(-1)];
 
 /** @param {{source: GitSource}} props */
 function Jobs({ source: { Jobs, Services, Settings, AppliedCommit, Warnings } }) {
   const options = [Settings.Prune && "prune", Settings.Heal && "heal", Settings.Adopt && "adopt"];
+  /** @type {Fact[]} */
   const facts = [
-    ["Commit", html`<${Commit} id=${AppliedCommit} />`],
+    ["Commit", <Commit id={AppliedCommit} />],
     ["Ref", Settings.Ref],
     ["Folder", `/${Settings.Path}`],
     ["Interval", duration(Number(Settings.Interval) / 1e6)],
     ["Options", options.filter(Boolean).join(", ")],
     ["Policies", Settings.Policies.join(", ")],
   ];
-  return html`<${Facts} facts=${facts} />
-    ${Jobs.length > 0 && html`<${JobsOfApp} jobs=${Jobs} columns=${COLUMNS} />`}
-    <${ServicesOfApp} services=${Services} />
-    <${AppWarnings} warnings=${Warnings} />`;
+  return (
+    <>
+      <Facts facts={facts} />
+      {Jobs.length > 0 && <JobsOfApp jobs={Jobs} columns={COLUMNS} />}
+      <ServicesOfApp services={Services} />
+      <AppWarnings warnings={Warnings} />
+    </>
+  );
 }
 
 /** @param {{source: GitSource}} props */
@@ -109,30 +121,42 @@ function Differences({ source }) {
     watch: ["GitOps", "Job", "Intention"],
   });
   return loaded(read, "the differences", ({ Jobs, Services }) => {
-    if (!Jobs.length && !Services.length) return html`<${Empty} title="The cluster is as in git" />`;
-    const services = Services.map(
-      (it) => html`<${Section} key="service ${keyOfService(it)}" title="Service ${it.Name}"
-        aside=${html`<span class="muted">${it.File}</span>`}>
-        <div class="stack">${it.Notes.map((text) => html`<${Notice} tone="warn" title=${text} />`)}</div>
-      <//>`,
-    );
-    const jobs = Jobs.map(
-      (it) => html`<${Section} key=${keyOfJob(it)} title=${it.ID} aside=${html`<span class="muted">${it.File}</span>`}>
+    if (!Jobs.length && !Services.length) return <Empty title="The cluster is as in git" />;
+    const services = Services.map((it) => (
+      <Section
+        key={`service ${keyOfService(it)}`}
+        title={`Service ${it.Name}`}
+        aside={<span class="muted">{it.File}</span>}
+      >
         <div class="stack">
-          ${it.Notes.map((text) => html`<${Notice} tone="warn" title=${text} />`)}
-          ${it.Plan && html`<${PlanView} plan=${it.Plan} />`}
+          {it.Notes.map((text) => (
+            <Notice tone="warn" title={text} />
+          ))}
         </div>
-      <//>`,
-    );
+      </Section>
+    ));
+    const jobs = Jobs.map((it) => (
+      <Section key={keyOfJob(it)} title={it.ID} aside={<span class="muted">{it.File}</span>}>
+        <div class="stack">
+          {it.Notes.map((text) => (
+            <Notice tone="warn" title={text} />
+          ))}
+          {it.Plan && <PlanView plan={it.Plan} />}
+        </div>
+      </Section>
+    ));
     return [...jobs, ...services];
   });
 }
 
 /** @param {{source: GitSource}} props */
-const Problem = ({
-  source: { Error, DataLosses: losses, Commit: newest, AppliedCommit },
-}) => html`<${AppError} error=${Error} losses=${losses}
-  title=${newest === AppliedCommit ? "The source cannot go on" : `The commit ${newest.slice(0, 12)} is not applied`} />`;
+const Problem = ({ source: { Error, DataLosses: losses, Commit: newest, AppliedCommit } }) => (
+  <AppError
+    error={Error}
+    losses={losses}
+    title={newest === AppliedCommit ? "The source cannot go on" : `The commit ${newest.slice(0, 12)} is not applied`}
+  />
+);
 
 /** @param {{source: string, tab: string}} props */
 export default function SourcePage({ source: name, tab }) {
@@ -143,21 +167,50 @@ export default function SourcePage({ source: name, tab }) {
     every: EVERY_MS,
   });
   const source = read.data;
+  /** @type {Link[]} */
   const crumbs = [["Sources", link(["sources"])]];
-  if (!source) return html`<${Page} title=${key.ID} crumbs=${crumbs}>${loaded(read, "the source", () => null)}<//>`;
+  if (!source)
+    return (
+      <Page title={key.ID} crumbs={crumbs}>
+        {loaded(read, "the source", () => null)}
+      </Page>
+    );
 
   const actions =
-    source.Status === "paused"
-      ? html`<${Action} kind="primary" onClick=${() => resume(source)}>Resume<//>`
-      : html`<${Action} onClick=${() => pause(source)}>Pause<//><${Action} kind="primary" onClick=${() => sync(source)}>Sync<//>`;
+    source.Status === "paused" ? (
+      <Action kind="primary" onClick={() => resume(source)}>
+        Resume
+      </Action>
+    ) : (
+      <>
+        <Action onClick={() => pause(source)}>Pause</Action>
+        <Action kind="primary" onClick={() => sync(source)}>
+          Sync
+        </Action>
+      </>
+    );
+  /** @type {Link[]} */
   const tabs = [
     ["Jobs", sourceLink(source)],
     ["Differences", sourceLink(source, "diff")],
   ];
-  const application = html`<a href=${appLink({ ...source, Kind: "git" })}>revisions and data</a>`;
-  return html`<${Page} title=${source.Name} state=${source.Status} crumbs=${crumbs} actions=${actions} tabs=${tabs}
-    note=${html`source in ${source.Namespace} · ${source.Settings.URL} · ${application}`}>
-    ${source.Error && html`<${Problem} source=${source} />`}
-    <${tab === "diff" ? Differences : Jobs} source=${source} />
-  <//>`;
+  const Shown = tab === "diff" ? Differences : Jobs;
+  const application = <a href={appLink({ ...source, Kind: "git" })}>revisions and data</a>;
+  return (
+    <Page
+      title={source.Name}
+      state={source.Status}
+      crumbs={crumbs}
+      actions={actions}
+      tabs={tabs}
+      note={
+        <>
+          source in {source.Namespace} · {source.Settings.URL} · {application}
+        </>
+      }
+    >
+      {source.Error && <Problem source={source} />}
+      <Shown source={source} />
+    </Page>
+  );
 }

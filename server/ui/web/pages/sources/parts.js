@@ -3,7 +3,6 @@ import { link } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { Notice } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 
 /** @import {JobKey} from "../../core/address.js" */
 
@@ -23,7 +22,13 @@ export const healthyJobs = (jobs) => `${jobs.filter((job) => statusInApp(job) ==
 
 /** @param {{id: string}} props */
 export const Commit = ({ id }) =>
-  id ? html`<span class="mono" title=${id}>${id.slice(0, 12)}</span>` : html`<span class="muted">–</span>`;
+  id ? (
+    <span class="mono" title={id}>
+      {id.slice(0, 12)}
+    </span>
+  ) : (
+    <span class="muted">–</span>
+  );
 
 /** @param {JobKey} job */
 const useOrigin = (job) =>
@@ -34,14 +39,23 @@ export function Origin({ job }) {
   const origin = useOrigin(job);
   if (!origin) return null;
   const href = sourceLink({ Name: origin.Source, Namespace: origin.SourceNamespace });
-  return html` · from <a href=${href}>${origin.Source}</a>, ${origin.Job.File} at <${Commit} id=${origin.Job.Commit} />`;
+  return (
+    <>
+      {" "}
+      · from <a href={href}>{origin.Source}</a>, {origin.Job.File} at <Commit id={origin.Job.Commit} />
+    </>
+  );
 }
 
 /** @param {{job: JobKey}} props For a dialog that changes the job. */
 export function OwnedByGit({ job }) {
   const origin = useOrigin(job);
   if (!origin || origin.Job.Status === "orphaned") return null;
-  return html`<${Notice} tone="warn" title="Git owns this job">
-    <p>The source ${origin.Source} may undo this. For a lasting change, edit <code>${origin.Job.File}</code>.</p>
-  <//>`;
+  return (
+    <Notice tone="warn" title="Git owns this job">
+      <p>
+        The source {origin.Source} may undo this. For a lasting change, edit <code>{origin.Job.File}</code>.
+      </p>
+    </Notice>
+  );
 }

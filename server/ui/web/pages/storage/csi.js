@@ -5,7 +5,6 @@ import { bytes } from "../../core/format.js";
 import { List, Table, wordsIn } from "../../core/list.js";
 import { Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { byId, jobAnchor, namespaceTag, tags } from "../cluster/parts.js";
 
 /** @import {AllocListStub, CsiAttachment, CsiPluginStub, CsiVolume} from "../../core/api_types.js" */
@@ -19,17 +18,22 @@ import { byId, jobAnchor, namespaceTag, tags } from "../cluster/parts.js";
 const POLL_MS = 3000;
 
 /** @param {Listed} it */
-const readiness = (it) =>
-  html`<${State} of=${it.Schedulable ? "ready" : "unavailable"} tone=${it.Schedulable ? undefined : "bad"} />`;
+const readiness = (it) => (
+  <State of={it.Schedulable ? "ready" : "unavailable"} tone={it.Schedulable ? undefined : "bad"} />
+);
 
 /** @type {Column<AllocListStub>[]} */
 export const USERS = [
-  { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
-  { title: "State", cell: (it) => html`<${State} of=${it.ClientStatus} />` },
+  { title: "Allocation", cell: (it) => <Id id={it.ID} href={allocationLink(it.ID)} /> },
+  { title: "State", cell: (it) => <State of={it.ClientStatus} /> },
   {
     title: "Job and group",
     kind: "wide",
-    cell: (it) => html`${jobAnchor(it)} <span class="muted">${it.TaskGroup}</span>`,
+    cell: (it) => (
+      <>
+        {jobAnchor(it)} <span class="muted">{it.TaskGroup}</span>
+      </>
+    ),
   },
 ];
 
@@ -37,51 +41,62 @@ export const USERS = [
 const ATTACHMENTS = [
   {
     title: "Node",
-    cell: (it) =>
-      it.NodeName ? html`<a href=${nodeLink(it.NodeID)}>${it.NodeName}</a>` : html`<${Id} id=${it.NodeID} />`,
+    cell: (it) => (it.NodeName ? <a href={nodeLink(it.NodeID)}>{it.NodeName}</a> : <Id id={it.NodeID} />),
   },
   {
     title: "State",
-    cell: (it) => html`<${State} of=${it.State} tone=${it.Command ? "bad" : it.Wait ? undefined : "good"} />`,
+    cell: (it) => <State of={it.State} tone={it.Command ? "bad" : it.Wait ? undefined : "good"} />,
   },
   {
     title: "Waits for",
     kind: "wide",
-    cell: (it) => html`${it.Wait} ${it.Command && html`<${Command} text=${it.Command} />`}`,
+    cell: (it) => (
+      <>
+        {it.Wait} {it.Command && <Command text={it.Command} />}
+      </>
+    ),
   },
 ];
 
 /** @param {{ID: string, Namespace: string}} props */
 export function CsiVolumePage({ ID, Namespace }) {
   const read = useRead(path("/volume/csi/{volume_id}", ID), { params: { namespace: Namespace }, every: POLL_MS });
-  return html`<${Page} title=${ID} crumbs=${[["CSI volumes", link(["storage", "volumes", "csi"])]]}>
-    ${loaded(
-      read,
-      "the volume",
-      (it) => html`<${Facts} facts=${[
-        ["State", readiness(it)],
-        ["Namespace", it.Namespace],
-        ["Plugin", it.PluginID],
-        ["External ID", html`<code>${it.ExternalID}</code>`],
-        ["Capacity", it.Capacity > 0 && bytes(it.Capacity)],
-        ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],
-        ["Created", html`<${Time} at=${it.CreateTime} />`],
-      ]} />
-      ${
-        it.Attachments &&
-        html`<${Section} title="Nodes">
-        <${Table} label="Nodes" columns=${ATTACHMENTS} rows=${it.Attachments} rowKey=${(/** @type {CsiAttachment} */ { NodeID }) => NodeID} />
-      <//>`
-      }
-      <${Section} title="Allocations">
-        ${
-          it.Allocations?.length
-            ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
-            : html`<p class="muted">No allocation uses it.</p>`
-        }
-      <//>`,
-    )}
-  <//>`;
+  return (
+    <Page title={ID} crumbs={[["CSI volumes", link(["storage", "volumes", "csi"])]]}>
+      {loaded(read, "the volume", (it) => (
+        <>
+          <Facts
+            facts={[
+              ["State", readiness(it)],
+              ["Namespace", it.Namespace],
+              ["Plugin", it.PluginID],
+              ["External ID", <code>{it.ExternalID}</code>],
+              ["Capacity", it.Capacity > 0 && bytes(it.Capacity)],
+              ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],
+              ["Created", <Time at={it.CreateTime} />],
+            ]}
+          />
+          {it.Attachments && (
+            <Section title="Nodes">
+              <Table
+                label="Nodes"
+                columns={ATTACHMENTS}
+                rows={it.Attachments}
+                rowKey={(/** @type {CsiAttachment} */ { NodeID }) => NodeID}
+              />
+            </Section>
+          )}
+          <Section title="Allocations">
+            {it.Allocations?.length ? (
+              <Table label="Allocations" columns={USERS} rows={it.Allocations} rowKey={byId} />
+            ) : (
+              <p class="muted">No allocation uses it.</p>
+            )}
+          </Section>
+        </>
+      ))}
+    </Page>
+  );
 }
 
 /** @param {Listed} it */
@@ -92,25 +107,47 @@ const VOLUMES = [
   {
     title: "Volume",
     kind: "wide",
-    cell: (it) =>
-      html`<a href=${link(["storage", "volumes", "csi", keyOf(it)])}>${it.ID}</a> ${namespaceTag(it.Namespace)}`,
+    cell: (it) => (
+      <>
+        <a href={link(["storage", "volumes", "csi", keyOf(it)])}>{it.ID}</a> {namespaceTag(it.Namespace)}
+      </>
+    ),
   },
   { title: "State", cell: readiness },
   { title: "Plugin", cell: (it) => it.PluginID },
   { title: "Used as", kind: "minor", cell: (it) => it.AccessMode || "unused" },
 ];
 
-export const CsiVolumeList =
-  () => html`<${List} label="CSI volumes" route="/volumes" params=${{ namespace: namespace(), type: "csi" }}
-  watch=${[]} every=${POLL_MS} search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["ID", "PluginID"]) })}
-  columns=${VOLUMES} rowKey=${keyOf} empty=${html`<${Empty} title="No CSI volumes">
-    <p>A CSI volume is a disk or share of a storage system, which follows its task to another node.</p>
-    <${Command} text="orch volume init -type csi" />
-  <//>`} />`;
+export const CsiVolumeList = () => (
+  <List
+    label="CSI volumes"
+    route="/volumes"
+    params={{ namespace: namespace(), type: "csi" }}
+    watch={[]}
+    every={POLL_MS}
+    search={(/** @type {string} */ text) => ({ filter: wordsIn(text, ["ID", "PluginID"]) })}
+    columns={VOLUMES}
+    rowKey={keyOf}
+    empty={
+      <Empty title="No CSI volumes">
+        <p>A CSI volume is a disk or share of a storage system, which follows its task to another node.</p>
+        <Command text="orch volume init -type csi" />
+      </Empty>
+    }
+  />
+);
 
 /** @type {Column<CsiPluginStub>[]} */
 const PLUGINS = [
-  { title: "Plugin", kind: "wide", cell: (it) => html`${it.ID} <span class="muted">${it.Provider}</span>` },
+  {
+    title: "Plugin",
+    kind: "wide",
+    cell: (it) => (
+      <>
+        {it.ID} <span class="muted">{it.Provider}</span>
+      </>
+    ),
+  },
   {
     title: "Healthy controllers",
     cell: (it) => (it.ControllerRequired ? `${it.ControllersHealthy} of ${it.ControllersExpected}` : "needs none"),
@@ -118,8 +155,21 @@ const PLUGINS = [
   { title: "Healthy nodes", cell: (it) => `${it.NodesHealthy} of ${it.NodesExpected}` },
 ];
 
-export const PluginList =
-  () => html`<${List} label="Plugins" route="/plugins" params=${{ type: "csi" }} watch=${[]} every=${POLL_MS}
-  columns=${PLUGINS} rowKey=${byId} empty=${html`<${Empty} title="No plugins">
-    <p>A plugin is a task with a <code>csi_plugin</code> block. It connects the cluster to a storage system.</p>
-  <//>`} />`;
+export const PluginList = () => (
+  <List
+    label="Plugins"
+    route="/plugins"
+    params={{ type: "csi" }}
+    watch={[]}
+    every={POLL_MS}
+    columns={PLUGINS}
+    rowKey={byId}
+    empty={
+      <Empty title="No plugins">
+        <p>
+          A plugin is a task with a <code>csi_plugin</code> block. It connects the cluster to a storage system.
+        </p>
+      </Empty>
+    }
+  />
+);

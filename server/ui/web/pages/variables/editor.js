@@ -5,7 +5,7 @@ import { ask } from "../../core/dialog.js";
 import { Table } from "../../core/list.js";
 import { Action, Notice } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useState } from "../../lib/core.js";
+import { useState } from "../../lib/core.js";
 import { entered, Field, submitted } from "../cluster/parts.js";
 import { concealed, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
 
@@ -43,28 +43,51 @@ function Conflict({ theirs, mine, isNew, isShown, onTake, onKeep }) {
   const title = `The variable ${!theirs.ModifyIndex ? "was deleted meanwhile" : isNew ? "exists already" : "was changed meanwhile"}`;
   const rows = theirs.Items ? differences(theirs.Items, mine) : [];
   const side = (/** @type {string | undefined} */ value) =>
-    value === undefined ? html`<span class="muted">absent</span>` : concealed(value, isShown);
+    value === undefined ? <span class="muted">absent</span> : concealed(value, isShown);
   /** @type {import("../../core/list.js").Column<typeof rows[0]>[]} */
   const columns = [
-    { title: "Key", cell: (it) => html`<code>${it.name}</code>` },
+    { title: "Key", cell: (it) => <code>{it.name}</code> },
     { title: "Stored now", kind: "wrap", cell: (it) => side(it.one) },
     { title: "Yours", kind: "wrap", cell: (it) => side(it.other) },
   ];
-  const actions = html`${theirs.Items && html`<${Action} onClick=${onTake}>Edit the stored one<//>`}
-    <${Action} kind="danger" onClick=${onKeep}>Write mine<//>`;
-  return html`<div role="alert"><${Notice} tone="warn" title=${title} actions=${actions}><p>Nothing was saved.</p><//></div>
-    ${rows.length > 0 && html`<${Table} label="Differences" columns=${columns} rows=${rows} rowKey=${(/** @type {Item} */ it) => it.name} />`}`;
+  const actions = (
+    <>
+      {theirs.Items && <Action onClick={onTake}>Edit the stored one</Action>}
+      <Action kind="danger" onClick={onKeep}>
+        Write mine
+      </Action>
+    </>
+  );
+  return (
+    <>
+      <div role="alert">
+        <Notice tone="warn" title={title} actions={actions}>
+          <p>Nothing was saved.</p>
+        </Notice>
+      </div>
+      {rows.length > 0 && <Table label="Differences" columns={columns} rows={rows} rowKey={(it) => it.name} />}
+    </>
+  );
 }
 
 function PathFields() {
   const { data } = useRead("/namespaces");
   const chosen = namespace() === "*" ? "default" : namespace();
   const names = [...new Set([chosen, ...(data ?? []).map((it) => it.Name)])];
-  return html`<div class="field-pair">
-    <${Field} label="Path" name="path" required pattern="[\\w~\\-]+(/[\\w~\\-]+)*" title="Letters, digits, - _ ~ and single slashes between them"
-      defaultValue=${param("path")} hint="The tasks of job web read nomad/jobs/web without a policy." />
-    <${Field} label="Namespace" name="namespace" options=${names.map((name) => [name])} />
-  </div>`;
+  return (
+    <div class="field-pair">
+      <Field
+        label="Path"
+        name="path"
+        required
+        pattern="[\w~\-]+(/[\w~\-]+)*"
+        title="Letters, digits, - _ ~ and single slashes between them"
+        defaultValue={param("path")}
+        hint="The tasks of job web read nomad/jobs/web without a policy."
+      />
+      <Field label="Namespace" name="namespace" options={names.map((name) => [name])} />
+    </div>
+  );
 }
 
 /** @param {{stored?: Variable}} props Without `stored`, it creates a variable. */
@@ -84,14 +107,19 @@ export function Editor({ stored }) {
   const save = (key, over) =>
     ask({
       title: `Save ${key.Path}?`,
-      body: html`<ul class="plain-list">
-        ${differences(over?.Items ?? {}, Items).map(
-          ({ name, one, other }) =>
-            html`<li>${one === undefined ? "Adds" : other === undefined ? "Removes" : "Changes"} <code>${name}</code></li>`,
-        )}
-        ${hasNewReaders && html`<li>Sets its readers to ${Readers.join(", ") || "none"}</li>`}
-      </ul>
-      <p>Tasks whose templates read it get the new values, and by default restart.</p>`,
+      body: (
+        <>
+          <ul class="plain-list">
+            {differences(over?.Items ?? {}, Items).map(({ name, one, other }) => (
+              <li>
+                {one === undefined ? "Adds" : other === undefined ? "Removes" : "Changes"} <code>{name}</code>
+              </li>
+            ))}
+            {hasNewReaders && <li>Sets its readers to {Readers.join(", ") || "none"}</li>}
+          </ul>
+          <p>Tasks whose templates read it get the new values, and by default restart.</p>
+        </>
+      ),
       action: "Save",
       run: async () => {
         try {
@@ -111,36 +139,85 @@ export function Editor({ stored }) {
     const key = stored ?? { Path: entered(form, "path"), Namespace: entered(form, "namespace") };
     save(key, base?.Path === key.Path && base.Namespace === key.Namespace ? base : undefined);
   });
-  /** @type {(row: Item, field: "name" | "value") => (event: {target: HTMLInputElement}) => void} */
+  /** @type {(row: Item, field: "name" | "value") => (event: {currentTarget: {value: string}}) => void} */
   const change = (row, field) => (event) =>
-    setRows((last) => last.map((it) => (it.id === row.id ? { ...it, [field]: event.target.value } : it)));
+    setRows((last) => last.map((it) => (it.id === row.id ? { ...it, [field]: event.currentTarget.value } : it)));
 
-  return html`<form class="form stack card padded" onSubmit=${submit}>
-    ${
-      conflict &&
-      html`<${Conflict} theirs=${conflict} mine=${Items} isNew=${!stored} isShown=${isShown} onKeep=${() => save(conflict, conflict)}
-      onTake=${() => (setBase(conflict), setRows(rowsOf(conflict.Items)), setReaders(conflict.Readers?.join(", ") ?? ""), setConflict(null))} />`
-    }
-    ${!stored && html`<${PathFields} />`}
-    <p>Keys and values</p>
-    ${rows.map(
-      (row, index) => html`<div class="item-row" key=${row.id}>
-      <input aria-label="Key ${index + 1}" placeholder="Key" required autocomplete="off" value=${row.name} onInput=${change(row, "name")} />
-      <textarea aria-label="Value ${index + 1}" placeholder="Value" rows="1" class=${isShown ? "" : "concealed"} autocomplete="off"
-        spellcheck=${false} value=${row.value} onInput=${change(row, "value")} />
-      <button type="button" class="button" aria-label="Remove key ${index + 1}" disabled=${rows.length === 1}
-        onClick=${() => setRows(rows.filter((it) => it !== row))}>Remove</button>
-    </div>`,
-    )}
-    ${repeated && html`<p class="toned bad" role="alert">The key ${repeated.name} is there twice.</p>`}
-    <div class="row">
-      <button type="button" class="button" onClick=${() => setRows([...rows, ...rowsOf()])}>Add a key</button>${showButton(isShown, setShown)}
-    </div>
-    <${Field} label="Readers" value=${readers} onInput=${(/** @type {{target: HTMLInputElement}} */ event) => setReaders(event.target.value)}
-      hint="Further jobs of the namespace that may read it under access control, such as: web, dump" />
-    <div class="row end">
-      <a class="button" href=${stored ? variableLink(stored) : folderLink("")}>Cancel</a>
-      <button class="button primary" disabled=${!!repeated}>Save</button>
-    </div>
-  </form>`;
+  return (
+    <form class="form stack card padded" onSubmit={submit}>
+      {conflict && (
+        <Conflict
+          theirs={conflict}
+          mine={Items}
+          isNew={!stored}
+          isShown={isShown}
+          onKeep={() => save(conflict, conflict)}
+          onTake={() => (
+            setBase(conflict),
+            setRows(rowsOf(conflict.Items)),
+            setReaders(conflict.Readers?.join(", ") ?? ""),
+            setConflict(null)
+          )}
+        />
+      )}
+      {!stored && <PathFields />}
+      <p>Keys and values</p>
+      {rows.map((row, index) => (
+        <div class="item-row" key={row.id}>
+          <input
+            aria-label={`Key ${index + 1}`}
+            placeholder="Key"
+            required
+            autocomplete="off"
+            value={row.name}
+            onInput={change(row, "name")}
+          />
+          <textarea
+            aria-label={`Value ${index + 1}`}
+            placeholder="Value"
+            rows={1}
+            class={isShown ? "" : "concealed"}
+            autocomplete="off"
+            spellcheck={false}
+            value={row.value}
+            onInput={change(row, "value")}
+          />
+          <button
+            type="button"
+            class="button"
+            aria-label={`Remove key ${index + 1}`}
+            disabled={rows.length === 1}
+            onClick={() => setRows(rows.filter((it) => it !== row))}
+          >
+            Remove
+          </button>
+        </div>
+      ))}
+      {repeated && (
+        <p class="toned bad" role="alert">
+          The key {repeated.name} is there twice.
+        </p>
+      )}
+      <div class="row">
+        <button type="button" class="button" onClick={() => setRows([...rows, ...rowsOf()])}>
+          Add a key
+        </button>
+        {showButton(isShown, setShown)}
+      </div>
+      <Field
+        label="Readers"
+        value={readers}
+        onInput={(event) => setReaders(event.currentTarget.value)}
+        hint="Further jobs of the namespace that may read it under access control, such as: web, dump"
+      />
+      <div class="row end">
+        <a class="button" href={stored ? variableLink(stored) : folderLink("")}>
+          Cancel
+        </a>
+        <button class="button primary" disabled={!!repeated}>
+          Save
+        </button>
+      </div>
+    </form>
+  );
 }

@@ -6,12 +6,13 @@ import { count } from "../../core/format.js";
 import { FilterLine, searchText, Table, wordsIn } from "../../core/list.js";
 import { Action, Command, Copy, Empty, Facts, loaded, Page, Section, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useState } from "../../lib/core.js";
+import { useState } from "../../lib/core.js";
 import { namespaceTag, pageOf, useAnswer } from "../cluster/parts.js";
 import { Editor } from "./editor.js";
 import { concealed, crumbsOf, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
 import { VariableUse } from "./use.js";
 
+/** @import {Link} from "../../core/parts.js" */
 /** @import {Variable} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 /** @import {VariableKey} from "./shared.js" */
@@ -57,14 +58,18 @@ const ENTRIES = [
   {
     title: "Path",
     kind: "wide",
-    cell: (it) => html`<a href=${it.href}>${it.name}</a> ${it.variable && namespaceTag(it.variable.Namespace)}`,
+    cell: (it) => (
+      <>
+        <a href={it.href}>{it.name}</a> {it.variable && namespaceTag(it.variable.Namespace)}
+      </>
+    ),
   },
   {
     title: "Holds",
     kind: "muted",
     cell: (it) => (it.variable ? it.variable.Lock && "a lock" : count(it.size, "variable")),
   },
-  { title: "Changed", cell: (it) => html`<${Time} at=${it.changed} />` },
+  { title: "Changed", cell: (it) => <Time at={it.changed} /> },
 ];
 
 /** @param {{folder: string}} props */
@@ -73,38 +78,68 @@ function Folder({ folder }) {
   const params = { namespace: namespace(), prefix, filter: wordsIn(text, ["Path"]), per_page: LISTED_VARIABLES };
   const read = useRead("/vars", { params, watch: ["Variable"], keep: true });
   const create = link(["variables", "new"], { path: prefix, namespace: param("namespace") });
-  const actions = !settings.readOnly && html`<a class="button primary" href=${create}>Create a variable</a>`;
+  const actions = !settings.readOnly && (
+    <a class="button primary" href={create}>
+      Create a variable
+    </a>
+  );
   const [rows, pager] = pageOf(
     entriesOf(read.data ?? [], prefix, !!text || (read.data ?? []).length <= FLAT_VARIABLES),
     "variables",
   );
-  const list = () => html`${
-    rows.length > 0 &&
-    html`<${Table} label="Variables" columns=${ENTRIES} rows=${rows} rowKey=${(/** @type {Entry} */ it) => it.href} />`
-  }${pager}
-    ${read.headers?.get("X-Nomad-NextToken") && html`<p class="muted">These are the first 2,000 variables. Type a path to find the others.</p>`}`;
+  const list = () => (
+    <>
+      {rows.length > 0 && (
+        <Table label="Variables" columns={ENTRIES} rows={rows} rowKey={(/** @type {Entry} */ it) => it.href} />
+      )}
+      {pager}
+      {read.headers?.get("X-Nomad-NextToken") && (
+        <p class="muted">These are the first 2,000 variables. Type a path to find the others.</p>
+      )}
+    </>
+  );
   const title = folder ? `${folder.split("/").at(-1)}/` : "Variables";
+  /** @type {Link[]} */
   const tabs = [
     ["All variables", folderLink("", param("namespace"))],
     ["Shared settings (orch kv)", folderLink("kv", param("namespace"))],
   ];
-  return html`<${Page} title=${title} crumbs=${folder ? crumbsOf(folder) : undefined} actions=${actions} tabs=${["", "kv"].includes(folder) && tabs}>
-    ${
-      read.data?.length === 0 && !text
-        ? html`<${Empty} title="No variables here">
-          <p>Variables hold secrets and settings, encrypted, for the templates of tasks. None exists here that your token may list.</p>
-          <${Command} text=${folder === "kv" ? "orch kv put shop/currency EUR" : `orch var put ${prefix || "nomad/jobs/"}web password=secret`} />
-        <//>`
-        : html`<${FilterLine} label="Find variables" hint="Find by any part of the path" />${loaded(read, "variables", list)}`
-    }
-  <//>`;
+  return (
+    <Page
+      title={title}
+      crumbs={folder ? crumbsOf(folder) : undefined}
+      actions={actions}
+      tabs={["", "kv"].includes(folder) ? tabs : undefined}
+    >
+      {read.data?.length === 0 && !text ? (
+        <Empty title="No variables here">
+          <p>
+            Variables hold secrets and settings, encrypted, for the templates of tasks. None exists here that your token
+            may list.
+          </p>
+          <Command
+            text={
+              folder === "kv"
+                ? "orch kv put shop/currency EUR"
+                : `orch var put ${prefix || "nomad/jobs/"}web password=secret`
+            }
+          />
+        </Empty>
+      ) : (
+        <>
+          <FilterLine label="Find variables" hint="Find by any part of the path" />
+          {loaded(read, "variables", list)}
+        </>
+      )}
+    </Page>
+  );
 }
 
 /** @param {Variable} variable */
 const destroy = ({ Path, Namespace, ModifyIndex }) =>
   ask({
     title: `Delete ${Path}?`,
-    body: html`<p>Its values cannot be restored. Tasks whose templates need it cannot start without it.</p>`,
+    body: <p>Its values cannot be restored. Tasks whose templates need it cannot start without it.</p>,
     action: "Delete",
     danger: true,
     run: async () => {
@@ -125,59 +160,99 @@ function Items({ variable: { Path, Namespace, Items: items, Readers, Lock, Creat
   const rows = Object.entries(items ?? {});
   /** @type {Column<[string, string]>[]} */
   const columns = [
-    { title: "Key", cell: ([name]) => html`<code title=${name}>${name}</code>` },
+    { title: "Key", cell: ([name]) => <code title={name}>{name}</code> },
     { title: "Value", kind: "wide wrap", cell: ([, value]) => concealed(value, isShown) },
     {
       title: "Actions",
       kind: "actions",
-      cell: ([name, value]) => html`<${Copy} text=${value} what="the value of ${name}" />`,
+      cell: ([name, value]) => <Copy text={value} what={`the value of ${name}`} />,
     },
   ];
-  return html`<${Facts} facts=${[
-    ["Path", html`<span class="id">${Path}<${Copy} text=${Path} what="the path" /></span>`],
-    ["Namespace", Namespace],
-    ["For the job", job && html`<a href=${jobLink({ ID: job, Namespace })}>${job}</a>`],
-    ["Readers", Readers?.map((ID, index) => html`${index > 0 && ", "}<a href=${jobLink({ ID, Namespace })}>${ID}</a>`)],
-    ["Lock", Lock && "held"],
-    ["Created", html`<${Time} at=${CreateTime} />`],
-    ["Changed", html`<${Time} at=${ModifyTime} />`],
-  ]} />
-    ${
-      rows.length > 0 &&
-      html`<${Section} title="Items" aside=${showButton(isShown, setShown)}>
-      <${Table} label="Items" columns=${columns} rows=${rows} rowKey=${(/** @type {string[]} */ it) => it[0]} />
-    <//>`
-    }`;
+  return (
+    <>
+      <Facts
+        facts={[
+          [
+            "Path",
+            <span class="id">
+              {Path}
+              <Copy text={Path} what="the path" />
+            </span>,
+          ],
+          ["Namespace", Namespace],
+          ["For the job", job && <a href={jobLink({ ID: job, Namespace })}>{job}</a>],
+          [
+            "Readers",
+            Readers?.map((ID, index) => (
+              <>
+                {index > 0 && ", "}
+                <a href={jobLink({ ID, Namespace })}>{ID}</a>
+              </>
+            )),
+          ],
+          ["Lock", Lock && "held"],
+          ["Created", <Time at={CreateTime} />],
+          ["Changed", <Time at={ModifyTime} />],
+        ]}
+      />
+      {rows.length > 0 && (
+        <Section title="Items" aside={showButton(isShown, setShown)}>
+          <Table label="Items" columns={columns} rows={rows} rowKey={(/** @type {string[]} */ it) => it[0]} />
+        </Section>
+      )}
+    </>
+  );
 }
 
 /** @param {VariableKey} props */
 function VariablePage({ Path, Namespace }) {
   const read = useRead(variableRoute(Path), { params: { namespace: Namespace }, watch: [`Variable:${Path}`] });
   const { data } = read;
-  const actions =
-    data &&
-    !settings.readOnly &&
-    html`<a class="button" href=${variableLink(data, "edit")}>Edit</a><${Action} kind="danger" onClick=${() => destroy(data)}>Delete<//>`;
-  return html`<${Page} title=${Path.split("/").at(-1)} crumbs=${crumbsOf(Path)} actions=${actions}>
-    ${loaded(read, "the variable", (variable) => html`<${Items} variable=${variable} /><${VariableUse} Path=${Path} Namespace=${Namespace} />`)}
-  <//>`;
+  const actions = data && !settings.readOnly && (
+    <>
+      <a class="button" href={variableLink(data, "edit")}>
+        Edit
+      </a>
+      <Action kind="danger" onClick={() => destroy(data)}>
+        Delete
+      </Action>
+    </>
+  );
+  return (
+    <Page title={Path.slice(Path.lastIndexOf("/") + 1)} crumbs={crumbsOf(Path)} actions={actions}>
+      {loaded(read, "the variable", (variable) => (
+        <>
+          <Items variable={variable} />
+          <VariableUse Path={Path} Namespace={Namespace} />
+        </>
+      ))}
+    </Page>
+  );
 }
 
 /** @param {VariableKey} props */
 function Edit({ Path, Namespace }) {
   const read = useAnswer(() => get(variableRoute(Path), { namespace: Namespace }), `${Path}@${Namespace}`);
-  return html`<${Page} title="Edit ${Path.split("/").at(-1)}" crumbs=${crumbsOf(Path)} note="In the namespace ${Namespace}">
-    ${loaded(read, "the variable", (stored) => html`<${Editor} stored=${stored} />`)}
-  <//>`;
+  return (
+    <Page title={`Edit ${Path.split("/").at(-1)}`} crumbs={crumbsOf(Path)} note={`In the namespace ${Namespace}`}>
+      {loaded(read, "the variable", (stored) => (
+        <Editor stored={stored} />
+      ))}
+    </Page>
+  );
 }
 
 /** @param {{rest: string}} props `path/FOLDER`, `new`, `var/PATH@NAMESPACE`, or that with `/edit`. */
 export default function Variables({ rest }) {
   if (rest === "new" && !settings.readOnly)
-    return html`<${Page} title="Create a variable" crumbs=${crumbsOf("")}><${Editor} /><//>`;
-  if (!rest.startsWith("var/"))
-    return html`<${Folder} folder=${rest.startsWith("path/") ? rest.slice("path/".length) : ""} />`;
+    return (
+      <Page title="Create a variable" crumbs={crumbsOf("")}>
+        <Editor />
+      </Page>
+    );
+  if (!rest.startsWith("var/")) return <Folder folder={rest.startsWith("path/") ? rest.slice("path/".length) : ""} />;
   const edited = /^var\/(.*@[^/]*)\/edit$/.exec(rest)?.[1];
   const { ID, Namespace } = splitNamespace(edited ?? rest.slice("var/".length));
-  return html`<${edited && !settings.readOnly ? Edit : VariablePage} Path=${ID} Namespace=${Namespace} />`;
+  const Shown = edited && !settings.readOnly ? Edit : VariablePage;
+  return <Shown Path={ID} Namespace={Namespace} />;
 }

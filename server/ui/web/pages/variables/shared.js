@@ -1,7 +1,8 @@
 // Addresses of variables, and the values that stay hidden until they are asked for.
 import { link } from "../../core/address.js";
 import { path } from "../../core/api.js";
-import { html } from "../../lib/core.js";
+
+/** @import {Link} from "../../core/parts.js" */
 
 /** @typedef {{Path: string, Namespace: string}} VariableKey */
 
@@ -16,21 +17,27 @@ export const folderLink = (folder, namespace) =>
 /** @param {string} name */
 export const variableRoute = (name) => path("/var/{path}", ...name.split("/"));
 
-/** @param {string} name A variable or folder; the result links to the folders above it. */
+/** @type {(name: string) => Link[]} Links to the folders above a variable or folder. */
 export function crumbsOf(name) {
   const parts = name.split("/").slice(0, -1);
-  return [
-    ["Variables", folderLink("")],
-    ...parts.map((part, index) => [part, folderLink(parts.slice(0, index + 1).join("/"))]),
-  ];
+  /** @type {Link[]} */
+  const folders = parts.map((part, index) => [part, folderLink(parts.slice(0, index + 1).join("/"))]);
+  return [["Variables", folderLink("")], ...folders];
 }
 
 /** @type {(value: string, isShown: boolean) => import("preact").ComponentChildren} */
 export const concealed = (value, isShown) =>
-  isShown
-    ? html`<code class="item-value">${value}</code>`
-    : html`<span class="muted" role="img" aria-label="hidden">••••••••••••</span>`;
+  isShown ? (
+    <code class="item-value">{value}</code>
+  ) : (
+    <span class="muted" role="img" aria-label="hidden">
+      ••••••••••••
+    </span>
+  );
 
 /** @type {(isShown: boolean, setShown: (isShown: boolean) => void) => import("preact").ComponentChildren} */
-export const showButton = (isShown, setShown) =>
-  html`<button type="button" class="button" onClick=${() => setShown(!isShown)}>${isShown ? "Hide values" : "Show values"}</button>`;
+export const showButton = (isShown, setShown) => (
+  <button type="button" class="button" onClick={() => setShown(!isShown)}>
+    {isShown ? "Hide values" : "Show values"}
+  </button>
+);

@@ -4,7 +4,6 @@ import { count } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Section, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html } from "../../lib/core.js";
 import { jobAnchor, namespaceTag } from "../cluster/parts.js";
 
 /** @import {VariablePolicy, VariableTask} from "../../core/api_types.js" */
@@ -12,15 +11,31 @@ import { jobAnchor, namespaceTag } from "../cluster/parts.js";
 
 /** @type {Column<VariableTask>[]} */
 const TASKS = [
-  { title: "Job", cell: (it) => html`${jobAnchor(it)} ${namespaceTag(it.Namespace)}` },
-  { title: "Group and task", cell: (it) => html`${it.Group} <span class="muted">${it.Task}</span>` },
+  {
+    title: "Job",
+    cell: (it) => (
+      <>
+        {jobAnchor(it)} {namespaceTag(it.Namespace)}
+      </>
+    ),
+  },
+  {
+    title: "Group and task",
+    cell: (it) => (
+      <>
+        {it.Group} <span class="muted">{it.Task}</span>
+      </>
+    ),
+  },
   {
     title: "Use",
     kind: "wide",
     cell: (it) =>
-      !it.Allowed
-        ? html`<${State} of="names it, but may not read it" tone="bad" />`
-        : html`<${State} of=${it.Reads ? "reads it" : "may read it"} tone=${it.Reads ? "good" : "idle"} />`,
+      !it.Allowed ? (
+        <State of="names it, but may not read it" tone="bad" />
+      ) : (
+        <State of={it.Reads ? "reads it" : "may read it"} tone={it.Reads ? "good" : "idle"} />
+      ),
   },
 ];
 
@@ -28,8 +43,7 @@ const TASKS = [
 const POLICIES = [
   {
     title: "Policy",
-    cell: (it) =>
-      html`<a href=${link(["administration", "policies", it.Name], { stored: it.Name === "new" })}>${it.Name}</a>`,
+    cell: (it) => <a href={link(["administration", "policies", it.Name], { stored: it.Name === "new" })}>{it.Name}</a>,
   },
   { title: "Its tokens may", kind: "wide", cell: (it) => it.Capabilities.join(", ").replace("destroy", "delete") },
 ];
@@ -41,21 +55,27 @@ export function VariableUse({ Path, Namespace }) {
     watch: ["Job", "ACLPolicy"],
   });
   return (
-    data &&
-    html`<${Section} title="Jobs that use it">
-      ${
-        data.Tasks?.length
-          ? html`<${Table} label="Tasks" columns=${TASKS} rows=${data.Tasks} rowKey=${JSON.stringify} />`
-          : html`<p class="muted">No job that you may read names this path in a template or a secret.</p>`
-      }
-      ${data.MoreTasks > 0 && html`<p class="muted">And ${count(data.MoreTasks, "more task")}.</p>`}
-    <//>
-    ${
-      data.Policies &&
-      html`<${Section} title="Who may read it">
-      ${data.Policies.length > 0 && html`<${Table} label="Policies" columns=${POLICIES} rows=${data.Policies} rowKey=${JSON.stringify} />`}
-      <p class="muted">${!data.Policies.length && "No policy covers this path. "}Management tokens may do everything.</p>
-    <//>`
-    }`
+    data && (
+      <>
+        <Section title="Jobs that use it">
+          {data.Tasks?.length ? (
+            <Table label="Tasks" columns={TASKS} rows={data.Tasks} rowKey={JSON.stringify} />
+          ) : (
+            <p class="muted">No job that you may read names this path in a template or a secret.</p>
+          )}
+          {data.MoreTasks > 0 && <p class="muted">And {count(data.MoreTasks, "more task")}.</p>}
+        </Section>
+        {data.Policies && (
+          <Section title="Who may read it">
+            {data.Policies.length > 0 && (
+              <Table label="Policies" columns={POLICIES} rows={data.Policies} rowKey={JSON.stringify} />
+            )}
+            <p class="muted">
+              {!data.Policies.length && "No policy covers this path. "}Management tokens may do everything.
+            </p>
+          </Section>
+        )}
+      </>
+    )
   );
 }
