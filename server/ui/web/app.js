@@ -1,13 +1,13 @@
 // Starts the UI, and shows the page that the address names.
 import { address, link, param, setParams } from "./core/address.js";
 import { put } from "./core/api.js";
-import { note } from "./core/dialog.js";
 import { Frame } from "./core/frame.js";
-import { Empty, Notice, Page } from "./core/parts.js";
 import { useRead } from "./core/read.js";
 import { isSignedOut, isTokenKnown, setToken, token } from "./core/session.js";
 import { render, signal, useEffect, useErrorBoundary } from "./lib/core.js";
-import { lazy } from "./pages/job/lazy.js";
+import { Empty, Notice, Page } from "./parts/basics.js";
+import { note } from "./parts/dialog.js";
+import { lazy } from "./parts/lazy.js";
 import { findRoute } from "./routes.js";
 
 /** @import {ComponentChildren as Children} from "preact" */

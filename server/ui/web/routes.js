@@ -1,7 +1,7 @@
 // Which page an address opens. Nomad's addresses lead to the page that answers the same question.
 import { isCutOff } from "./core/read.js";
 import Applications from "./pages/apps/list.js";
-import { lazy } from "./pages/job/lazy.js";
+import { lazy } from "./parts/lazy.js";
 import Jobs from "./pages/jobs.js";
 import Overview from "./pages/overview/page.js";
 

@@ -1,5 +1,7 @@
 // The frame around every page: navigation, namespace, account, and the state of the connection.
 import { effect, useEffect, useState } from "../lib/core.js";
+import { Icon, Notice, now, State } from "../parts/basics.js";
+import { Dialogs } from "../parts/dialog.js";
 import {
   address,
   asset,
@@ -13,10 +15,8 @@ import {
   settings,
 } from "./address.js";
 import { needsServer, path } from "./api.js";
-import { Dialogs } from "./dialog.js";
 import { duration } from "./format.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
-import { Icon, Notice, State, now } from "./parts.js";
 import { hasLeader, isCutOff, useRead } from "./read.js";
 import { isSignedOut, isTokenKnown, lostAt, token } from "./session.js";
 

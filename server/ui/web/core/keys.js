@@ -1,9 +1,9 @@
 // Keyboard shortcuts. None changes the cluster: they move the focus, open pages, or press an element with `data-key`.
 import { signal } from "../lib/core.js";
+import { ask } from "../parts/dialog.js";
 import { link, navigate } from "./address.js";
-import { ask } from "./dialog.js";
 
-/** @typedef {{title: string, path: string, key: string, icon: import("./parts.js").IconName, also?: string[], isOptional?: boolean}} Destination
+/** @typedef {{title: string, path: string, key: string, icon: import("../parts/basics.js").IconName, also?: string[], isOptional?: boolean}} Destination
  *   An optional one stands under "More" while the cluster has no use for it. */
 
 /** @type {Destination[]} The main pages; `g` and then `key` opens one. */

@@ -1,16 +1,16 @@
 // The palette: finds pages, objects and actions by a few letters.
 import { useEffect, useLayoutEffect, useState } from "../lib/core.js";
+import { Icon } from "../parts/basics.js";
+import { Modal } from "../parts/dialog.js";
 import { allocationLink, jobLink, link, logsLink, namespace, navigate, nodeLink, settings } from "./address.js";
 import { get, put, quote } from "./api.js";
-import { Modal } from "./dialog.js";
 import { short } from "./format.js";
 import { theme } from "./frame.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
-import { Icon } from "./parts.js";
 
 /** @import {FuzzyMatch} from "./api_types.js" */
 
-/** @typedef {{text: string, kind: string, icon: import("./parts.js").IconName, run: () => unknown}} Entry */
+/** @typedef {{text: string, kind: string, icon: import("../parts/basics.js").IconName, run: () => unknown}} Entry */
 
 const MAX_OF_KIND = 6;
 

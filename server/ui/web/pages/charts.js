@@ -1,8 +1,8 @@
 // A chart of one or two figures over time.
 import { number } from "../core/format.js";
-import { loadStyle } from "../core/parts.js";
 import { uPlot } from "../lib/charts.js";
 import { useEffect, useRef, useState } from "../lib/core.js";
+import { loadStyle } from "../parts/basics.js";
 
 await Promise.all(["lib/charts.css", "pages/charts.css"].map(loadStyle));
 

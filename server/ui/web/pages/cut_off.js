@@ -1,8 +1,8 @@
 // The first page on a client agent that has no server: the allocations of its own node.
 import { namespace } from "../core/address.js";
 import { needsServer } from "../core/api.js";
-import { Empty, Failure, Page } from "../core/parts.js";
 import { useRead } from "../core/read.js";
+import { Empty, Failure, Page } from "../parts/basics.js";
 import { AllocationList } from "./allocation/list.js";
 
 /** Events come from servers, so the list is polled. */

@@ -2,16 +2,16 @@
 import { jobLink, link, namespace, nodeLink, param, setParams } from "../core/address.js";
 import { path } from "../core/api.js";
 import { count, duration, millis, number, short } from "../core/format.js";
-import { List, Table, wordsIn } from "../core/list.js";
-import { Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
+import { Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../parts/basics.js";
+import { byId, jobAnchor, namespaceTag } from "../parts/cells.js";
+import { List, Table, wordsIn } from "../parts/list.js";
 import { AllocationList } from "./allocation/list.js";
-import { byId, jobAnchor, namespaceTag } from "./cluster/parts.js";
 import { resultOf } from "./job/evaluation_result.js";
 
-/** @import {Link} from "../core/parts.js" */
+/** @import {Link} from "../parts/basics.js" */
 /** @import {AllocMetric, Evaluation} from "../core/api_types.js" */
-/** @import {Column} from "../core/list.js" */
+/** @import {Column} from "../parts/list.js" */
 
 const STATUSES = ["pending", "blocked", "complete", "failed", "canceled"];
 

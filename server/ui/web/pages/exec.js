@@ -1,9 +1,9 @@
 // Terminals in the tasks of a job.
 import { jobLink, link, logsLink, param, settings, splitNamespace } from "../core/address.js";
 import { path, quote } from "../core/api.js";
-import { Empty, loaded, Page } from "../core/parts.js";
 import { useRead } from "../core/read.js";
 import { useRef, useState } from "../lib/core.js";
+import { Empty, loaded, Page } from "../parts/basics.js";
 import { runningTasks } from "./allocation/state.js";
 import { Pane, screenReader } from "./exec/pane.js";
 

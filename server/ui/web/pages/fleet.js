@@ -1,15 +1,17 @@
 // The fleet at a glance: nodes counted by pool, label, version and last contact, their traffic, and rollouts.
 import { namespace, nodeLink, param, setParams } from "../core/address.js";
 import { bytes, count, number, short } from "../core/format.js";
-import { Table } from "../core/list.js";
-import { Empty, Facts, loaded, Notice, Page, Section, State } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { byId, Field, jobAnchor, namespaceTag, none, pageOf } from "./cluster/parts.js";
+import { Empty, Facts, loaded, Notice, Page, Section, State } from "../parts/basics.js";
+import { byId, jobAnchor, namespaceTag, none } from "../parts/cells.js";
+import { Field } from "../parts/form.js";
+import { Table } from "../parts/list.js";
+import { pageOf } from "../parts/local_list.js";
 import { Stages } from "./stages.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {FleetSummary, GroupProgress, NodeCounts, NodeTraffic} from "../core/api_types.js" */
-/** @import {Column} from "../core/list.js" */
+/** @import {Column} from "../parts/list.js" */
 
 const FLEET_EVERY_MS = 10_000;
 const MAX_ROLLOUTS = 50;

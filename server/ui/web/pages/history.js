@@ -1,8 +1,8 @@
 // The past of a job or machine, as its nodes have kept it.
 import { nodeLink, param, setParams } from "../core/address.js";
 import { latency, mebibytes, megahertz, millis, number, rate } from "../core/format.js";
-import { Failure, Notice, Section } from "../core/parts.js";
 import { useRead } from "../core/read.js";
+import { Failure, Notice, Section } from "../parts/basics.js";
 import { Chart } from "./charts.js";
 
 /** @import {ComponentChildren as Children} from "preact" */

@@ -1,13 +1,13 @@
 // The list of jobs.
 import { jobLink, link, logsLink, namespace, param, preference, setParams, settings } from "../core/address.js";
 import { number, withShortIds } from "../core/format.js";
-import { List, searchText, Table } from "../core/list.js";
-import { Action, Bar, Command, Empty, Icon, Page, State, Time, toneOf } from "../core/parts.js";
+import { Action, Bar, Command, Empty, Icon, Page, State, Time, toneOf } from "../parts/basics.js";
+import { List, searchText, Table } from "../parts/list.js";
 import { USAGE_EVERY_MS, USAGE_SORTS, usageColumns, useUsage } from "./usage.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobStatusRow} from "../core/api_types.js" */
-/** @import {Column} from "../core/list.js" */
+/** @import {Column} from "../parts/list.js" */
 
 /** @type {(name: "stop" | "restart", jobs: JobStatusRow[]) => Promise<unknown>} */
 const act = async (name, jobs) => (await import("./job/actions.js"))[name](jobs);
@@ -119,7 +119,7 @@ const COLUMNS = [
   { title: "Actions", kind: "actions", cell: actions },
 ];
 
-/** @param {import("../core/list.js").TableProps<JobStatusRow> & {rows: JobStatusRow[]}} props */
+/** @param {import("../parts/list.js").TableProps<JobStatusRow> & {rows: JobStatusRow[]}} props */
 function JobTable({ columns, ...table }) {
   const usageOf = useUsage("job", table.rows);
   return (

@@ -1,11 +1,11 @@
 // The notifiers, which send a message when something needs a person.
 import { namespace, ROOT } from "../core/address.js";
 import { path, put, remove } from "../core/api.js";
-import { ask } from "../core/dialog.js";
-import { Table } from "../core/list.js";
-import { Action, Command, Empty, loaded, Page, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { entered, Field } from "./cluster/parts.js";
+import { Action, Command, Empty, loaded, Page, State, Time } from "../parts/basics.js";
+import { ask } from "../parts/dialog.js";
+import { entered, Field } from "../parts/form.js";
+import { Table } from "../parts/list.js";
 
 /** @import {Notifier, NotifierFormat} from "../core/api_types.js" */
 
@@ -110,7 +110,7 @@ function state({ MutedUntil, Error: error }) {
   );
 }
 
-/** @type {(reload: () => void) => import("../core/list.js").Column<Notifier>[]} */
+/** @type {(reload: () => void) => import("../parts/list.js").Column<Notifier>[]} */
 const columnsWith = (reload) => [
   { title: "Notifier", cell: (it) => it.Name },
   { title: "Reports on", cell: (it) => (it.Scope === "cluster" ? "The whole cluster" : `Namespace ${it.Namespace}`) },

@@ -1,15 +1,15 @@
 // The queue: the jobs that wait for room, in their order, and the outcomes of each parent's children.
 import { namespace } from "../core/address.js";
 import { path, put } from "../core/api.js";
-import { ask } from "../core/dialog.js";
 import { count, number, percentage } from "../core/format.js";
-import { Table } from "../core/list.js";
-import { Action, Empty, loaded, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { jobAnchor, namespaceTag } from "./cluster/parts.js";
+import { Action, Empty, loaded, Page, Section, State, Time } from "../parts/basics.js";
+import { jobAnchor, namespaceTag } from "../parts/cells.js";
+import { ask } from "../parts/dialog.js";
+import { Table } from "../parts/list.js";
 
 /** @import {JobQueue, QueuedJob, QueuedNamespace, QueuedParent} from "../core/api_types.js" */
-/** @import {Column} from "../core/list.js" */
+/** @import {Column} from "../parts/list.js" */
 
 /** A busy queue changes all the time, so events would only make the page read it without a pause. */
 const EVERY_MS = 3000;

@@ -1,18 +1,19 @@
 // The servers: who leads, how far the others lag, and the brake.
 import { link, nodeLink } from "../core/address.js";
 import { put, request } from "../core/api.js";
-import { ask } from "../core/dialog.js";
 import { count, duration, number } from "../core/format.js";
-import { Table } from "../core/list.js";
-import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
+import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../parts/basics.js";
+import { byId, DiskBar, none } from "../parts/cells.js";
+import { ask } from "../parts/dialog.js";
+import { Table } from "../parts/list.js";
+import { Pairs } from "../parts/local_list.js";
 import { AgentLog } from "./cluster/agent_log.js";
-import { byId, DiskBar, none, Pairs, serversOf } from "./cluster/parts.js";
-import { useServerHealth } from "./cluster/server_health.js";
+import { serversOf, useServerHealth } from "./cluster/server_health.js";
 
-/** @import {Link} from "../core/parts.js" */
+/** @import {Link} from "../parts/basics.js" */
 /** @import {AgentMember, AutopilotHealth, HeldNode, ServerHealth} from "../core/api_types.js" */
-/** @import {Column} from "../core/list.js" */
+/** @import {Column} from "../parts/list.js" */
 
 /** @typedef {AgentMember & {address: string, isLeader: boolean, health?: ServerHealth, lag: number}} Server */
 

@@ -1,7 +1,7 @@
 // Choices that this browser remembers.
 import { asset } from "../core/address.js";
 import { theme } from "../core/frame.js";
-import { Page, Section } from "../core/parts.js";
+import { Page, Section } from "../parts/basics.js";
 
 const THEMES = [
   ["", "As the system"],

@@ -1,12 +1,12 @@
 // The stages of a rollout, for the pages of the fleet and of a job.
 import { number } from "../core/format.js";
-import { Table } from "../core/list.js";
+import { Table } from "../parts/list.js";
 
 /** @import {StageProgress} from "../core/api_types.js" */
 
 /** @typedef {"Done" | "Failed" | "Away" | "Updating" | "Waiting"} Progress */
 
-/** @type {[Progress, import("../core/parts.js").Tone][]} */
+/** @type {[Progress, import("../parts/basics.js").Tone][]} */
 const PROGRESS = [
   ["Done", "good"],
   ["Failed", "bad"],
@@ -27,7 +27,7 @@ const bar = (stage) => (
 
 /** @param {{label: string, stages: StageProgress[], title?: string}} props `title` heads the names of the stages. */
 export function Stages({ label, stages, title = "Stage" }) {
-  /** @type {import("../core/list.js").Column<StageProgress>[]} */
+  /** @type {import("../parts/list.js").Column<StageProgress>[]} */
   const columns = [
     {
       title,

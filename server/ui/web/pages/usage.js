@@ -30,7 +30,7 @@ export function useUsage(by, keys) {
   return (key) => known.get(keyOf(key));
 }
 
-/** @type {(usageOf: UsageOf, options: {canSort: boolean, kind?: string, suffix?: string}) => import("../core/list.js").Column<Key>[]} */
+/** @type {(usageOf: UsageOf, options: {canSort: boolean, kind?: string, suffix?: string}) => import("../parts/list.js").Column<Key>[]} */
 export const usageColumns = (usageOf, { canSort, kind = "minor", suffix = "" }) =>
   [...USAGE_SORTS].map(([sort, field]) => ({
     title: (field === "CPU" ? "CPU" : "Memory") + suffix,

@@ -1,18 +1,19 @@
 // Host volumes, and the claims of groups on them.
 import { allocationLink, link, namespace, navigate, nodeLink, splitNamespace } from "../core/address.js";
 import { path, put, quote, remove } from "../core/api.js";
-import { ask } from "../core/dialog.js";
 import { bytes } from "../core/format.js";
-import { List, Table, wordsIn } from "../core/list.js";
-import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
-import { byId, entered, Field, jobAnchor, namespaceTag, tags } from "./cluster/parts.js";
-import { CsiVolumePage, CsiVolumeList, PluginList, USERS } from "./storage/csi.js";
+import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../parts/basics.js";
+import { byId, jobAnchor, namespaceTag, tags } from "../parts/cells.js";
+import { ask } from "../parts/dialog.js";
+import { entered, Field } from "../parts/form.js";
+import { List, Table, wordsIn } from "../parts/list.js";
+import { CsiVolumeList, CsiVolumePage, PluginList, USERS } from "./storage/csi.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Link} from "../core/parts.js" */
+/** @import {Link} from "../parts/basics.js" */
 /** @import {HostVolume, HostVolumeStub,  TaskGroupHostVolumeClaim} from "../core/api_types.js" */
-/** @import {Column} from "../core/list.js" */
+/** @import {Column} from "../parts/list.js" */
 
 const ACCESS_MODES = [
   ["single-node-writer", "Any number of writers"],

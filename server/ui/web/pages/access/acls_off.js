@@ -1,5 +1,5 @@
-import { Command, Empty } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Command, Empty } from "../../parts/basics.js";
 
 /** The accessor of the owner's token, which only a private cluster has. */
 export const OWNER = "00000000-0000-0000-0000-006f776e6572";

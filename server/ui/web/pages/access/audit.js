@@ -1,12 +1,14 @@
 // The end of an agent's audit log.
 import { param, setParams } from "../../core/address.js";
 import { number, short } from "../../core/format.js";
-import { FilterLine, Table } from "../../core/list.js";
-import { Empty, loaded, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { isSearched, namespaceTag, pageOf, serversOf } from "../cluster/parts.js";
+import { Empty, loaded, State, Time } from "../../parts/basics.js";
+import { namespaceTag } from "../../parts/cells.js";
+import { FilterLine, Table } from "../../parts/list.js";
+import { isSearched, pageOf } from "../../parts/local_list.js";
+import { serversOf } from "../cluster/server_health.js";
 
-/** @import {Tone} from "../../core/parts.js" */
+/** @import {Tone} from "../../parts/basics.js" */
 /** @import {AuditRow} from "../../core/api_types.js" */
 
 /** @typedef {AuditRow & {times?: number}} Entry `times` counts the requests that the row stands for. */
@@ -45,7 +47,7 @@ const request = ({ Operation, Endpoint, Namespace, times = 1 }) => (
   </>
 );
 
-/** @type {import("../../core/list.js").Column<Entry>[]} */
+/** @type {import("../../parts/list.js").Column<Entry>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => <Time at={it.Time} /> },
   { title: "Token", cell: (it) => <span title={it.Accessor}>{it.Token || short(it.Accessor) || "none"}</span> },

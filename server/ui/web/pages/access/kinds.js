@@ -1,10 +1,11 @@
 // Policies, roles, tokens and namespaces: how each is listed, edited and saved.
 import { get, path, put } from "../../core/api.js";
 import { millis } from "../../core/format.js";
-import { Id, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useState } from "../../lib/core.js";
-import { entered, Field, none, tags } from "../cluster/parts.js";
+import { Id, State, Time } from "../../parts/basics.js";
+import { none, tags } from "../../parts/cells.js";
+import { entered, Field } from "../../parts/form.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {AclPolicy, AclRole, AclToken, Answer, Body, FilledPath, RouteTo} from "../../core/api_types.js" */
@@ -25,7 +26,7 @@ import { entered, Field, none, tags } from "../cluster/parts.js";
  * @property {string} topic
  * @property {(item: T) => string} id
  * @property {string[]} searched Fields that the filter line looks into.
- * @property {import("../../core/list.js").Column<T>[]} columns The columns after the name.
+ * @property {import("../../parts/list.js").Column<T>[]} columns The columns after the name.
  * @property {(props: {item?: T}) => Children} Fields Without `item`, for a new object.
  * @property {(form: FormData, item?: T) => Promise<AclToken | void>} save Returns a new token, whose secret is then shown.
  * @property {string} afterChange
@@ -41,7 +42,7 @@ node {
 }
 `;
 
-/** @type {import("../../core/list.js").Column<Named>} */
+/** @type {import("../../parts/list.js").Column<Named>} */
 const DESCRIPTION = {
   title: "Description",
   kind: "wide",

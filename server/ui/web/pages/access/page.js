@@ -1,20 +1,21 @@
 // Access control: policies, roles, tokens, namespaces, quotas and the audit log.
 import { link, navigate, param, settings } from "../../core/address.js";
+import { useAnswer } from "../../core/answer.js";
 import { get, remove } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { mebibytes, megahertz, short } from "../../core/format.js";
-import { List, wordsIn } from "../../core/list.js";
-import { Action, Command, Copy, Empty, loaded, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { token } from "../../core/session.js";
-import { submitted, useAnswer } from "../cluster/parts.js";
+import { Action, Command, Copy, Empty, loaded, Page } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
+import { submitted } from "../../parts/form.js";
+import { List, wordsIn } from "../../parts/list.js";
 import { share } from "../node/room.js";
 import { AclsOff, OWNER } from "./acls_off.js";
 import { AuditLog } from "./audit.js";
 import { KINDS } from "./kinds.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {AclToken, QuotaSpec} from "../../core/api_types.js" */
 /** @import {Kind, Named} from "./kinds.js" */
 

@@ -1,8 +1,8 @@
 // The rights of a token in words.
+import { useAnswer } from "../../core/answer.js";
 import { get, path } from "../../core/api.js";
-import { Table } from "../../core/list.js";
-import { loaded, Section } from "../../core/parts.js";
-import { useAnswer } from "../cluster/parts.js";
+import { loaded, Section } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 
 /** @import {PolicyText} from "../../core/api_types.js" */
 
@@ -81,7 +81,7 @@ function sentence(granted) {
   return (shown.length ? shown : granted).map((it) => WORDS[it] ?? it.replaceAll("-", " ")).join(" · ");
 }
 
-/** @type {import("../../core/list.js").Column<Right>[]} */
+/** @type {import("../../parts/list.js").Column<Right>[]} */
 const COLUMNS = [
   { title: "For", cell: ([scope]) => <span title={scope}>{scope}</span> },
   { title: "You may", kind: "wide wrap", cell: ([, granted]) => sentence(granted) },

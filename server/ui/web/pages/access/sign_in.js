@@ -1,12 +1,14 @@
 // Signing in with a token, a JWT or OpenID Connect, and what the token permits.
 import { externalLink, navigate, param, region, ROOT, setParams } from "../../core/address.js";
+import { useAnswer } from "../../core/answer.js";
 import { json, needsServer, request } from "../../core/api.js";
 import { millis } from "../../core/format.js";
-import { Command, Facts, Id, loaded, Notice, Page, Section, Time } from "../../core/parts.js";
 import { hasLeader, useRead } from "../../core/read.js";
 import { isTokenKnown, setToken, tabStorage, token } from "../../core/session.js";
 import { signal, useState } from "../../lib/core.js";
-import { entered, Field, submitted, tags, useAnswer } from "../cluster/parts.js";
+import { Command, Facts, Id, loaded, Notice, Page, Section, Time } from "../../parts/basics.js";
+import { tags } from "../../parts/cells.js";
+import { entered, Field, submitted } from "../../parts/form.js";
 import { AclsOff } from "./acls_off.js";
 import { Rights } from "./rights.js";
 

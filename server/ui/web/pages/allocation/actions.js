@@ -1,8 +1,8 @@
 // Restarting, stopping and signalling allocations, and the links to their shells.
 import { link, settings } from "../../core/address.js";
 import { path, put } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { count, short } from "../../core/format.js";
+import { ask } from "../../parts/dialog.js";
 import { isActive, runningTasks } from "./state.js";
 
 /** @import {AllocationBase} from "./state.js" */

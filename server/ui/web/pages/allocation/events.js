@@ -1,11 +1,11 @@
 // The events of tasks, as bars over time and as a table.
 import { duration, millis } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { now, Section, State, Time } from "../../core/parts.js";
+import { now, Section, State, Time } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { hasEnded, inPlainWords, isFailure } from "./state.js";
 
 /** @import {Allocation, TaskEvent} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 /** @typedef {TaskEvent & {task: string, failed: boolean}} Row */
 /** @typedef {{name: "waiting" | "running" | "failed", from: number, to?: number}} Phase */
 

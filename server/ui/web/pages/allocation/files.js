@@ -1,12 +1,12 @@
 // The files of an allocation or task.
 import { param, setParams } from "../../core/address.js";
 import { path, request } from "../../core/api.js";
-import { note } from "../../core/dialog.js";
 import { bytes, millis, number, short } from "../../core/format.js";
-import { FilterLine, searchText, Table } from "../../core/list.js";
-import { Empty, Failure, loaded, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { Empty, Failure, loaded, Time } from "../../parts/basics.js";
+import { note } from "../../parts/dialog.js";
+import { FilterLine, searchText, Table } from "../../parts/list.js";
 import { saveFile } from "../logs/save.js";
 import { plainText } from "../logs/text.js";
 
@@ -28,7 +28,7 @@ const ORDERS = {
 /** @param {{id: string, file: string, linkTo: (name: string) => string}} props */
 function Directory({ id, file, linkTo }) {
   const read = useRead(path("/client/fs/ls/{alloc_id}", id), { params: { path: file } });
-  /** @type {import("../../core/list.js").Column<FileInfo>[]} */
+  /** @type {import("../../parts/list.js").Column<FileInfo>[]} */
   const columns = [
     {
       title: "Name",

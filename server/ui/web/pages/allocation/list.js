@@ -1,16 +1,16 @@
 // A list of allocations, for the pages of jobs and nodes.
 import { allocationLink, jobLink, logsLink, nodeLink, param } from "../../core/address.js";
 import { short } from "../../core/format.js";
-import { List, Table, wordsIn } from "../../core/list.js";
-import { Id, State, Time } from "../../core/parts.js";
 import { isCutOff } from "../../core/read.js";
+import { Id, State, Time } from "../../parts/basics.js";
+import { List, Table, wordsIn } from "../../parts/list.js";
 import { USAGE_SORTS, usageColumns, useUsage } from "../usage.js";
 import { restart, ShellLink, stop } from "./actions.js";
-import { hasEnded, holdsOf, jobOf, statusMessage, stateOf } from "./state.js";
+import { hasEnded, holdsOf, jobOf, stateOf, statusMessage } from "./state.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {AllocListStub} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @param {AllocListStub} alloc */
 const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
@@ -97,7 +97,7 @@ const search = (text) => ({
   ]),
 });
 
-/** @param {import("../../core/list.js").TableProps<AllocListStub> & {rows: AllocListStub[], isWhole: boolean}} props */
+/** @param {import("../../parts/list.js").TableProps<AllocListStub> & {rows: AllocListStub[], isWhole: boolean}} props */
 function AllocationTable({ columns, rows, isWhole, ...table }) {
   const reported = useUsage(
     "allocation",

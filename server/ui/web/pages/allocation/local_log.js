@@ -1,10 +1,10 @@
 // The end of a task's output, read from its node alone. The merged log needs a server.
 import { param } from "../../core/address.js";
+import { useAnswer } from "../../core/answer.js";
 import { path, request } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
-import { Empty, loaded } from "../../core/parts.js";
 import { useEffect, useLayoutEffect, useRef } from "../../lib/core.js";
-import { useAnswer } from "../cluster/parts.js";
+import { Empty, loaded } from "../../parts/basics.js";
 import { Choice } from "../logs/search.js";
 import { plainText } from "../logs/text.js";
 

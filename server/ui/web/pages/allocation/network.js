@@ -1,12 +1,12 @@
 // Ports and health checks of an allocation.
 import { path } from "../../core/api.js";
-import { Table } from "../../core/list.js";
-import { Copy, Section, State, Time, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Copy, Section, State, Time, toneOf } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { groupOf, hasEnded, inPlainWords } from "./state.js";
 
 /** @import {AllocatedPortMapping, Allocation, CheckResult} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 const CHECKS_EVERY_MS = 3000;
 /** @type {Record<string, string>} */

@@ -2,18 +2,18 @@
 import { allocationLink, jobLink, link, nodeLink } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { bytes, megahertz, millis, short } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Bar, Facts, Id, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
 import { isCutOff, useRead } from "../../core/read.js";
+import { Bar, Facts, Id, Notice, Section, State, Time, toneOf } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import History from "../history.js";
 import { ShellLink } from "./actions.js";
 import { Events } from "./events.js";
 import { Checks, Ports } from "./network.js";
 import { groupOf, holdsOf, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
 
-/** @import {Fact} from "../../core/parts.js" */
+/** @import {Fact} from "../../parts/basics.js" */
 /** @import {AllocResourceUsage, Allocation, Reason, Task} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 const STATS_EVERY_MS = 2000;
 

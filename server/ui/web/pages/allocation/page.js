@@ -2,9 +2,9 @@
 import { allocationLink, jobLink, link, logsLink, setParams } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { short } from "../../core/format.js";
-import { Action, Empty, loaded, Page } from "../../core/parts.js";
 import { isCutOff, useRead } from "../../core/read.js";
 import { useEffect } from "../../lib/core.js";
+import { Action, Empty, loaded, Page } from "../../parts/basics.js";
 import { LogView } from "../logs/view.js";
 import { replace, restart, ShellLink, signal, stop } from "./actions.js";
 import { Files } from "./files.js";
@@ -12,7 +12,7 @@ import { LocalLog } from "./local_log.js";
 import { Overview } from "./overview.js";
 import { groupOf, isActive, isUnreplaced, jobOf, runningTasks, stateOf, taskStateOf } from "./state.js";
 
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {AllocListStub, Allocation} from "../../core/api_types.js" */
 
 const ID_LENGTH = 36;

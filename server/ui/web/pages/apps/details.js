@@ -1,13 +1,13 @@
 // The error, jobs, services and warnings of an application, for its page and for the page of its source.
 import { jobLink } from "../../core/address.js";
 import { count } from "../../core/format.js";
-import { FilterLine, Table } from "../../core/list.js";
-import { Notice, Section, State } from "../../core/parts.js";
-import { isSearched, pageOf } from "../cluster/parts.js";
+import { Notice, Section, State } from "../../parts/basics.js";
+import { FilterLine, Table } from "../../parts/list.js";
+import { isSearched, pageOf } from "../../parts/local_list.js";
 import { statusInApp } from "../sources/parts.js";
 
 /** @import {AppJob, AppService, SourceJob} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @param {{title: string, error: string, losses: string[]}} props A question about data has a title of its own. */
 export function AppError({ title, error, losses }) {

@@ -1,8 +1,8 @@
 // The list of applications, and its first rows for the overview.
 import { link, namespace } from "../../core/address.js";
-import { List, Table, wordsIn } from "../../core/list.js";
-import { Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Page, Section, State, Time } from "../../parts/basics.js";
+import { List, Table, wordsIn } from "../../parts/list.js";
 import { NoJobs } from "../jobs.js";
 import { EVERY_MS, healthyJobs, WATCHED } from "../sources/parts.js";
 import { appLink, SubjectAndAuthor } from "./parts.js";
@@ -24,7 +24,7 @@ function revision({ Revision }) {
   );
 }
 
-/** @type {import("../../core/list.js").Column<App>[]} */
+/** @type {import("../../parts/list.js").Column<App>[]} */
 const COLUMNS = [
   {
     title: "Name",
@@ -42,7 +42,7 @@ const COLUMNS = [
   { title: "Changed", kind: "minor", cell: (app) => <Time at={app.Revision?.Time} /> },
 ];
 
-/** @type {import("../../core/list.js").TableProps<App>} */
+/** @type {import("../../parts/list.js").TableProps<App>} */
 const TABLE = { label: "Applications", columns: COLUMNS, rowKey: keyOf, rowInputs: (app) => app };
 
 export function FirstApplications() {

@@ -1,17 +1,17 @@
 // An application: its jobs, the data that they write, and its revisions.
 import { jobLink, link, splitNamespace } from "../../core/address.js";
 import { path } from "../../core/api.js";
-import { Table } from "../../core/list.js";
-import { Action, Empty, loaded, Page, Section, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Action, Empty, loaded, Page, Section, Time } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "../sources/parts.js";
 import { AppError, AppWarnings, JOB_COLUMNS, JobsOfApp, ServicesOfApp } from "./details.js";
 import { APP_NOUNS, SubjectAndAuthor } from "./parts.js";
 import { revertApp } from "./revert.js";
 
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {App, AppData, AppRevision} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @type {Record<string, string>} */
 const STORE_NOUNS = { host: "host volume", csi: "CSI volume", path: "path on the node", engine: "engine volume" };

@@ -1,6 +1,6 @@
 // The dialogs that revert a Compose project or a pack deployment.
 import { path, put } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
+import { ask } from "../../parts/dialog.js";
 import { DataLosses } from "./details.js";
 import { SubjectAndAuthor } from "./parts.js";
 

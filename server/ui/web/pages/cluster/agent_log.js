@@ -1,11 +1,11 @@
 // The log of an agent, from the moment that the page opens.
 import { param, setParams } from "../../core/address.js";
 import { request } from "../../core/api.js";
-import { FilterLine } from "../../core/list.js";
-import { Failure, State } from "../../core/parts.js";
 import { token } from "../../core/session.js";
 import { useEffect, useState } from "../../lib/core.js";
-import { isSearched } from "./parts.js";
+import { Failure, State } from "../../parts/basics.js";
+import { FilterLine } from "../../parts/list.js";
+import { isSearched } from "../../parts/local_list.js";
 
 /** @typedef {{number: number, text: string}} Line */
 

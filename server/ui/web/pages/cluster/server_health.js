@@ -1,7 +1,7 @@
-// The health of the servers, which only the leader knows.
+// The servers of the region, and their health, which only the leader knows.
 import { useRead } from "../../core/read.js";
 
-/** @import {AutopilotHealth} from "../../core/api_types.js" */
+/** @import {AgentMembers, AutopilotHealth} from "../../core/api_types.js" */
 
 /** @type {(every: number) => {cluster?: AutopilotHealth, error?: Error}} Polled, because nothing about servers is in the event stream. */
 export function useServerHealth(every) {
@@ -10,3 +10,7 @@ export function useServerHealth(every) {
   if (error?.status === 429 && error.message.startsWith("{")) return { cluster: JSON.parse(error.message) };
   return error ? { error } : { cluster: data };
 }
+
+/** @param {AgentMembers | undefined} answer It also lists the servers of other regions. */
+export const serversOf = (answer) =>
+  answer?.Members?.filter((it) => (it.Tags?.region ?? answer.ServerRegion) === answer.ServerRegion) ?? [];

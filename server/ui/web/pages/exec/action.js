@@ -1,7 +1,7 @@
 // Runs an action of a job in a terminal inside a dialog.
 import { count, short } from "../../core/format.js";
-import { Failure, State } from "../../core/parts.js";
 import { useEffect, useRef, useState } from "../../lib/core.js";
+import { Failure, State } from "../../parts/basics.js";
 import { route } from "../job/api.js";
 import { runSocket } from "./session.js";
 import { openTerminal } from "./terminal.js";

@@ -1,8 +1,8 @@
 // One terminal, with the choice of its allocation, task and command.
 import { allocationLink, preference } from "../../core/address.js";
 import { short } from "../../core/format.js";
-import { Failure, State } from "../../core/parts.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { Failure, State } from "../../parts/basics.js";
 import { runningTasks } from "../allocation/state.js";
 import { runCommand } from "./session.js";
 import { openTerminal } from "./terminal.js";

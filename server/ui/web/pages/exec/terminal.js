@@ -2,8 +2,8 @@
 //
 // While a terminal is open, `document.createElement` makes elements that set their styles through the object model, which the
 // policy allows. The option `documentOverride` is not enough: the scroll bar and the cells ignore it.
-import { loadStyle } from "../../core/parts.js";
 import { FitAddon, Terminal } from "../../lib/terminal.js";
+import { loadStyle } from "../../parts/basics.js";
 
 await Promise.all(["lib/terminal.css", "pages/exec/exec.css"].map(loadStyle));
 

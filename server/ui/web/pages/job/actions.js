@@ -1,17 +1,17 @@
 // The dialogs that change a job or its deployment.
 import { jobLink, link, navigate } from "../../core/address.js";
 import { get, json, path, put, remove, request } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { count, short } from "../../core/format.js";
-import { Bar, Command, Failure, Notice } from "../../core/parts.js";
 import { signal, useEffect, useState } from "../../lib/core.js";
+import { Bar, Command, Failure, Notice } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
 /** @import {AllocListStub, Body, Deployment, FilledPath, Job, JobPlanResponse,  TaskGroup} from "../../core/api_types.js" */
-/** @import {Question} from "../../core/dialog.js" */
+/** @import {Question} from "../../parts/dialog.js" */
 
 const MAX_READ = 500;
 const MAX_NAMED = 10;

@@ -1,13 +1,13 @@
 // Canaries: their traffic beside that of the old version, and the steps of their analysis.
 import { path } from "../../core/api.js";
 import { latency, number, percentage } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Icon, Notice, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Icon, Notice, Section } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { useJob } from "./api.js";
 
 /** @import {Deployment, DeploymentState, GroupCurves, Job, VersionTraffic} from "../../core/api_types.js" */
-/** @import {IconName, Tone} from "../../core/parts.js" */
+/** @import {IconName, Tone} from "../../parts/basics.js" */
 
 /** @type {Record<string, [Tone, IconName]>} */
 const LOOKS = {
@@ -109,7 +109,7 @@ function Comparison({ job, group: { Name, Versions } }) {
       maxLatency > 0 && (canary?.P95Ms ?? 0) > maxLatency,
     ],
   ];
-  /** @type {import("../../core/list.js").Column<Row>[]} */
+  /** @type {import("../../parts/list.js").Column<Row>[]} */
   const columns = [
     { title: "Last five minutes", cell: ([figure]) => figure },
     { title: old ? `Old, version ${old.Version}` : "Old", kind: "number", cell: ([, of]) => (old ? of(old) : "–") },

@@ -2,11 +2,11 @@
 import { jobLink, link, param, queryOf, setParams } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { number } from "../../core/format.js";
-import { Bar, Sentence, State, Time, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Bar, Sentence, State, Time, toneOf } from "../../parts/basics.js";
+import { lazy } from "../../parts/lazy.js";
 import { Url } from "../services/address.js";
 import { isTemplate, useChanges, watching } from "./api.js";
-import { lazy } from "./lazy.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Job, JobReasons, ServiceRoute, TaskGroup} from "../../core/api_types.js" */

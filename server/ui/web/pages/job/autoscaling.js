@@ -1,9 +1,9 @@
 // Count and load of autoscaled groups over time, and what the autoscaler decides.
 import { path } from "../../core/api.js";
 import { millis, number } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Facts, Failure, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Facts, Failure, Section } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { Chart } from "../charts.js";
 import { watching } from "./api.js";
 
@@ -15,7 +15,7 @@ const EVERY_MS = 2000;
 /** @type {(value: number | null) => string} */
 const figure = (value) => (value === null ? "–" : Math.abs(value) < 1 ? String(+value.toPrecision(2)) : number(value));
 
-/** @type {import("../../core/list.js").Column<CheckStatus>[]} */
+/** @type {import("../../parts/list.js").Column<CheckStatus>[]} */
 const CHECKS = [
   { title: "Check", cell: (it) => it.Name },
   {

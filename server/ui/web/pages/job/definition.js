@@ -1,11 +1,11 @@
 // The text of a job: read, edit, plan, run.
 import { jobLink, namespace, navigate, param, setParams, settings } from "../../core/address.js";
 import { request } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
-import { Action, Copy, Failure, Notice, Section, loaded } from "../../core/parts.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { Action, Copy, Failure, loaded, Notice, Section } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
 import { exactJob, parseExactly, putJob, sourceOf, useJob, variablesOf } from "./api.js";
-import { Comparison, PlanView, effectOf } from "./diff.js";
+import { Comparison, effectOf, PlanView } from "./diff.js";
 import { Editor } from "./editor.js";
 
 /** @import {ComponentChildren as Children} from "preact" */

@@ -1,8 +1,8 @@
 // Differences: between two versions of a job, between their texts, and those that a plan predicts.
 import { count } from "../../core/format.js";
-import { Notice, Time, loaded } from "../../core/parts.js";
 import { useEffect, useMemo, useState } from "../../lib/core.js";
 import { structuredPatch } from "../../lib/diff.js";
+import { loaded, Notice, Time } from "../../parts/basics.js";
 import { sourceOf, useJob, variablesOf } from "./api.js";
 
 /** @import {ComponentChildren as Children} from "preact" */

@@ -1,11 +1,11 @@
 // The latest events of a job: those of its tasks, deployments and evaluations in one table.
 import { allocationLink, jobLink, link } from "../../core/address.js";
 import { short } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Section, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useState } from "../../lib/core.js";
-import { isFailure, statusMessage, eventMessage } from "../allocation/state.js";
+import { Section, Time } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
+import { eventMessage, isFailure, statusMessage } from "../allocation/state.js";
 import { useJob, watching } from "./api.js";
 
 /** @import {AllocListStub, Deployment, Evaluation, Job} from "../../core/api_types.js" */
@@ -66,7 +66,7 @@ function evaluationRows({ ID, TriggeredBy, FailedTGAllocs, CreateTime }) {
   return text ? [{ time: CreateTime, subject: `Evaluation ${short(ID)}`, href, text, tone: !!unplaced && "warn" }] : [];
 }
 
-/** @type {import("../../core/list.js").Column<Row>[]} */
+/** @type {import("../../parts/list.js").Column<Row>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => <Time at={it.time} /> },
   { title: "Of", cell: (it) => <a href={it.href}>{it.subject}</a> },

@@ -1,16 +1,16 @@
 // The groups of a job with `depends_on`, as a graph or as a table.
 import { jobLink, param, setParams } from "../../core/address.js";
 import { count, number } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Action, Icon, Section, State } from "../../core/parts.js";
 import { useId, useLayoutEffect, useMemo, useRef, useState } from "../../lib/core.js";
+import { Action, Icon, Section, State } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { retry } from "./actions.js";
 import { groupLink, needsRetry } from "./api.js";
 import { layOut } from "./graph_layout.js";
 
 /** @import {DependencyState, GroupReasons, Job, JobReasons} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
-/** @import {IconName, Tone} from "../../core/parts.js" */
+/** @import {Column} from "../../parts/list.js" */
+/** @import {IconName, Tone} from "../../parts/basics.js" */
 
 /** @typedef {{Job: string, Group: string}} Target */
 

@@ -1,8 +1,8 @@
 // The tabs of a job that are lists.
 import { allocationLink, jobLink, link, nodeLink, param, queryOf } from "../../core/address.js";
 import { quote } from "../../core/api.js";
-import { List, wordsIn } from "../../core/list.js";
-import { Command, Copy, Empty, Id, State, Time } from "../../core/parts.js";
+import { Command, Copy, Empty, Id, State, Time } from "../../parts/basics.js";
+import { List, wordsIn } from "../../parts/list.js";
 import { AllocationList } from "../allocation/list.js";
 import { TICKED_INSTANCES } from "../services/bulk.js";
 import { route, watching } from "./api.js";
@@ -10,7 +10,7 @@ import { resultOf } from "./evaluation_result.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Deployment, DeploymentState, Evaluation, Job, ServiceRegistration, Variable} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @type {(row: {ID: string}) => string} */
 const byId = (row) => row.ID;

@@ -12,7 +12,8 @@ import {
 } from "../../core/address.js";
 import { quote } from "../../core/api.js";
 import { count, mebibytes, megahertz, number, short } from "../../core/format.js";
-import { Table } from "../../core/list.js";
+import { isCutOff } from "../../core/read.js";
+import { useEffect } from "../../lib/core.js";
 import {
   Action,
   Bar,
@@ -25,9 +26,9 @@ import {
   State,
   Time,
   toneOf,
-} from "../../core/parts.js";
-import { isCutOff } from "../../core/read.js";
-import { useEffect } from "../../lib/core.js";
+} from "../../parts/basics.js";
+import { lazy } from "../../parts/lazy.js";
+import { Table } from "../../parts/list.js";
 import { JobList } from "../jobs.js";
 import { Stages } from "../stages.js";
 import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
@@ -36,15 +37,14 @@ import { byName, groupLink, isTemplate, needsRetry, useJob } from "./api.js";
 import { Application, JobHistory, useRoutes } from "./application.js";
 import { Events } from "./events.js";
 import { Dependencies } from "./graph.js";
-import { lazy } from "./lazy.js";
 import { Allocations } from "./lists.js";
 import Remedy from "./remedy.js";
 import { Sizes } from "./sizes.js";
 import { TaskActions } from "./task_actions.js";
 
-/** @import {Fact} from "../../core/parts.js" */
+/** @import {Fact} from "../../parts/basics.js" */
 /** @import {AllocListStub, DeploymentState, ExcludedNodes, GroupReasons, Job, JobReasons, ScalingEvent, Task, TaskGroup} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 const Autoscaling = lazy(() => import("./autoscaling.js"));
 

@@ -1,18 +1,18 @@
 // The page of a job: its heading, and the tab that the address names.
 import { jobLink, link, logsLink, param, settings, splitNamespace } from "../../core/address.js";
 import { path } from "../../core/api.js";
-import { Action, Empty, Page, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Action, Empty, loaded, Page, Time } from "../../parts/basics.js";
+import { lazy } from "../../parts/lazy.js";
 import { PartOfApp } from "../apps/parts.js";
 import { Origin } from "../sources/parts.js";
 import { dispatch, purge, restart, runNow, start, stop } from "./actions.js";
 import { awaitedJobs, isTemplate, useJob, watching } from "./api.js";
-import { lazy } from "./lazy.js";
-import { GroupPage, Overview } from "./overview.js";
 import { Allocations, Deployments, Evaluations, Services, Variables } from "./lists.js";
+import { GroupPage, Overview } from "./overview.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {Job, JobReasons} from "../../core/api_types.js" */
 
 const TABS = new Map(

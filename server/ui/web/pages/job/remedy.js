@@ -1,9 +1,9 @@
 // The button that mends a cause, for the causes that orch can mend.
 import { link, settings } from "../../core/address.js";
 import { get, path } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { mebibytes } from "../../core/format.js";
-import { Action } from "../../core/parts.js";
+import { Action } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { retry } from "./actions.js";
 import { exactJob, getJob, putJob } from "./api.js";

@@ -1,10 +1,10 @@
 // The page that runs a new job, starting from an example, a template or a file.
 import { link, namespace, param, settings } from "../../core/address.js";
-import { note } from "../../core/dialog.js";
-import { Command, Empty, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useRef, useState } from "../../lib/core.js";
-import { Submit, drafts } from "./definition.js";
+import { Command, Empty, Page } from "../../parts/basics.js";
+import { note } from "../../parts/dialog.js";
+import { drafts, Submit } from "./definition.js";
 import { Templates } from "./templates.js";
 
 /** @import {Draft} from "./definition.js" */

@@ -1,9 +1,9 @@
 // Tasks that are too small or far too large, and recommendations for their resources.
 import { path, put } from "../../core/api.js";
 import { mebibytes, megahertz } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Action, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Action, Section } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { confirm } from "./actions.js";
 
 /** @import {Job, TaskSize} from "../../core/api_types.js" */
@@ -58,7 +58,7 @@ export function Sizes({ job }) {
     every: EVERY_MS,
   });
   if (!data?.length) return null;
-  /** @type {import("../../core/list.js").Column<TaskSize>[]} */
+  /** @type {import("../../parts/list.js").Column<TaskSize>[]} */
   const columns = [
     {
       title: "Task",

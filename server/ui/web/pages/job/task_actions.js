@@ -1,10 +1,10 @@
 // The commands that the tasks of a job declare in their `action` blocks.
 import { settings } from "../../core/address.js";
 import { quote } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { short } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Action, Failure, Section } from "../../core/parts.js";
+import { Action, Failure, Section } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
+import { Table } from "../../parts/list.js";
 import { byName, getJob, isTemplate, useJob } from "./api.js";
 
 /** @import {AllocListStub, Job, JobAction} from "../../core/api_types.js" */
@@ -60,7 +60,7 @@ async function askToRun(job, action) {
 /** @param {{job: Job}} props */
 export function TaskActions({ job }) {
   const { data } = useJob(job, isTemplate(job) || job.Stop || settings.readOnly ? null : "/actions", "Job");
-  /** @type {import("../../core/list.js").Column<JobAction>[]} */
+  /** @type {import("../../parts/list.js").Column<JobAction>[]} */
   const columns = [
     { title: "Action", cell: (it) => it.Name },
     {

@@ -1,11 +1,11 @@
 // Templates for new jobs: variables below `nomad/job-templates/`, with the items `template` and `description`.
 import { link, param, splitNamespace } from "../../core/address.js";
 import { get, put } from "../../core/api.js";
-import { ask, note } from "../../core/dialog.js";
-import { Action } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useEffect } from "../../lib/core.js";
-import { entered, Field } from "../cluster/parts.js";
+import { Action } from "../../parts/basics.js";
+import { ask, note } from "../../parts/dialog.js";
+import { entered, Field } from "../../parts/form.js";
 import { variableRoute } from "../variables/shared.js";
 
 const FOLDER = "nomad/job-templates/";

@@ -1,11 +1,11 @@
 // The versions of a job, and the differences between any two.
 import { jobLink, param, queryOf, setParams } from "../../core/address.js";
 import { short } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Action, Failure, Notice, Section, Sentence, State, Time, loaded } from "../../core/parts.js";
 import { useEffect, useState } from "../../lib/core.js";
-import { putJob, useChanges, useJob } from "./api.js";
+import { Action, Failure, loaded, Notice, Section, Sentence, State, Time } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
 import { revert, tag, untag } from "./actions.js";
+import { putJob, useChanges, useJob } from "./api.js";
 import { Comparison, effectOf, JobChanges } from "./diff.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
@@ -77,7 +77,7 @@ export default function VersionsTab({ job }) {
     const named = (name) => numbers.find((it) => String(it) === param(name));
     const to = named("version") ?? job.Version;
     const from = named("diffVersion") ?? numbers.find((it) => it < to) ?? to;
-    /** @type {import("../../core/list.js").Column<Job>[]} */
+    /** @type {import("../../parts/list.js").Column<Job>[]} */
     const columns = [
       {
         title: "Version",

@@ -1,11 +1,11 @@
 // The output of all allocations of a job as one log. It needs no job: nodes keep the lines of collected ones.
 import { jobLink, link, splitNamespace } from "../../core/address.js";
 import { path } from "../../core/api.js";
-import { Action, Page, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Action, Page, toneOf } from "../../parts/basics.js";
 import { LogView } from "./view.js";
 
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 
 /** @param {{job: string}} props */
 export default function Logs({ job: name }) {

@@ -1,6 +1,6 @@
 // The controls above a log, and the search that they describe. All of it stands in the address.
 import { param, setParams } from "../../core/address.js";
-import { FilterLine } from "../../core/list.js";
+import { FilterLine } from "../../parts/list.js";
 import { MAX_LINES } from "./feed.js";
 
 /** @import {Line} from "./feed.js" */

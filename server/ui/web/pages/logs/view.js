@@ -1,10 +1,10 @@
 // The log of a job, an allocation or a task, with its controls.
 import { param, preference, setParams } from "../../core/address.js";
 import { compareNames, count, number, short } from "../../core/format.js";
-import { Failure, Notice, State } from "../../core/parts.js";
 import { hasLeader } from "../../core/read.js";
 import { token } from "../../core/session.js";
 import { useEffect, useMemo, useState } from "../../lib/core.js";
+import { Failure, Notice, State } from "../../parts/basics.js";
 import { LogFeed } from "./feed.js";
 import { saveFile } from "./save.js";
 import { Choice, compileSearch, patternSources, rangeParams, SearchLine } from "./search.js";
@@ -17,7 +17,7 @@ import { LogWindow } from "./window.js";
 const wrapping = preference("wrap", String(innerWidth > 600));
 const MAX_CHOICES = 200;
 const MAX_NAMED_NODES = 3;
-/** @type {Record<string, import("../../core/parts.js").Tone>} */
+/** @type {Record<string, import("../../parts/basics.js").Tone>} */
 const TONES = { loading: "busy", live: "good", disconnected: "warn" };
 
 /** @param {Line} line */

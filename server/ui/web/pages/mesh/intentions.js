@@ -1,11 +1,12 @@
 // The list of intentions, and the changes to them.
 import { namespace } from "../../core/address.js";
 import { get, put, remove } from "../../core/api.js";
-import { ask, note } from "../../core/dialog.js";
-import { FilterLine, Table } from "../../core/list.js";
-import { Action, Command, Empty, Failure, loaded, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { entered, Field, isSearched, pageOf } from "../cluster/parts.js";
+import { Action, Command, Empty, Failure, loaded, State } from "../../parts/basics.js";
+import { ask, note } from "../../parts/dialog.js";
+import { entered, Field } from "../../parts/form.js";
+import { FilterLine, Table } from "../../parts/list.js";
+import { isSearched, pageOf } from "../../parts/local_list.js";
 import { fullName, nameCell, pairKey, pairText } from "./calls.js";
 
 /** @import {Intention, MeshName} from "../../core/api_types.js" */
@@ -109,7 +110,7 @@ const deleteIntention = (it) =>
     run: () => remove("/intentions", { ...paramsOf(it), port: it.Ports?.join() }).then(() => "Intention deleted"),
   });
 
-/** @type {import("../../core/list.js").Column<Intention>[]} */
+/** @type {import("../../parts/list.js").Column<Intention>[]} */
 const COLUMNS = [
   { title: "Caller", cell: (it) => nameCell(it.Source) },
   { title: "Callee", cell: (it) => nameCell(it.Destination) },

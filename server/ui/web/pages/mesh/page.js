@@ -1,17 +1,18 @@
 // The mesh: who has called whom in the last minute, and the intentions.
 import { link, namespace, param, setParams } from "../../core/address.js";
 import { bytes, compareNames, count, number } from "../../core/format.js";
-import { FilterLine, Table } from "../../core/list.js";
-import { Action, Command, Empty, loaded, Notice, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useMemo, useRef } from "../../lib/core.js";
-import { isSearched, none, pageOf } from "../cluster/parts.js";
+import { Action, Command, Empty, loaded, Notice, Page } from "../../parts/basics.js";
+import { none } from "../../parts/cells.js";
+import { FilterLine, Table } from "../../parts/list.js";
+import { isSearched, pageOf } from "../../parts/local_list.js";
 import { USAGE_EVERY_MS } from "../usage.js";
 import { fullName, nameCell, pairKey, pairText, rateOf } from "./calls.js";
 import { CallGraph } from "./graph.js";
 import { actionOf, createIntention, decide, Intentions, useIntentions } from "./intentions.js";
 
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {Intention, MeshEdge, MeshGraph} from "../../core/api_types.js" */
 
 const MAX_NAMED_NODES = 5;
@@ -46,7 +47,7 @@ function CallTable({ rows, seconds }) {
     for (const it of data ?? []) found.set(pairKey(it), [...(found.get(pairKey(it)) ?? []), it]);
     return found;
   }, [data]);
-  /** @type {import("../../core/list.js").Column<MeshEdge>[]} */
+  /** @type {import("../../parts/list.js").Column<MeshEdge>[]} */
   const columns = [
     { title: "Caller", cell: (it) => nameCell(it.Source) },
     { title: "Callee", cell: (it) => nameCell(it.Destination) },

@@ -1,15 +1,17 @@
 // The dialogs that change nodes.
+import { useAnswer } from "../../core/answer.js";
 import { get, path, put } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { count } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Command, loaded, Notice, State, Time } from "../../core/parts.js";
 import { useState } from "../../lib/core.js";
-import { entered, Field, namespaceTag, useAnswer } from "../cluster/parts.js";
+import { Command, loaded, Notice, State, Time } from "../../parts/basics.js";
+import { namespaceTag } from "../../parts/cells.js";
+import { ask } from "../../parts/dialog.js";
+import { entered, Field } from "../../parts/form.js";
+import { Table } from "../../parts/list.js";
 
 /** @import {Body, DrainMove, NamedNode, Route} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
-/** @import {Tone} from "../../core/parts.js" */
+/** @import {Column} from "../../parts/list.js" */
+/** @import {Tone} from "../../parts/basics.js" */
 
 /** In seconds. The API takes 0 for none, and a negative one for at once. */
 const DEADLINES = [

@@ -2,10 +2,11 @@
 import { nodeLink, param } from "../../core/address.js";
 import { ApiError, quote } from "../../core/api.js";
 import { count, number, short } from "../../core/format.js";
-import { FilterLine, Table } from "../../core/list.js";
-import { Action, Empty, Failure, loaded, Page, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { byId, isSearched, pageOf } from "../cluster/parts.js";
+import { Action, Empty, Failure, loaded, Page, State } from "../../parts/basics.js";
+import { byId } from "../../parts/cells.js";
+import { FilterLine, Table } from "../../parts/list.js";
+import { isSearched, pageOf } from "../../parts/local_list.js";
 import { usageColumns, useUsage } from "../usage.js";
 import { addNode, cancelDrain, drain, setEligibility } from "./actions.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
@@ -89,7 +90,7 @@ function NodeTable({ nodes }) {
       .join("|")})`,
   )}`;
   const stubs = useRead(rows.length ? "/nodes" : null, { params: { filter }, watch: ["Node"], keep: true });
-  /** @type {import("../../core/list.js").Column<NodeOverview>[]} */
+  /** @type {import("../../parts/list.js").Column<NodeOverview>[]} */
   const columns = [
     {
       title: "Node",

@@ -1,9 +1,10 @@
 // The metadata of a node, which the node itself keeps.
 import { put } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
-import { Action, Notice } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { entered, Field, Pairs } from "../cluster/parts.js";
+import { Action, Notice } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
+import { entered, Field } from "../../parts/form.js";
+import { Pairs } from "../../parts/local_list.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Node} from "../../core/api_types.js" */

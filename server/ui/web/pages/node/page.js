@@ -2,12 +2,13 @@
 import { link, nodeLink } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { bytes, count, duration, mebibytes, megahertz, millis } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../../parts/basics.js";
+import { DiskBar } from "../../parts/cells.js";
+import { Table } from "../../parts/list.js";
+import { Pairs } from "../../parts/local_list.js";
 import { AllocationList } from "../allocation/list.js";
 import { AgentLog } from "../cluster/agent_log.js";
-import { DiskBar, Pairs } from "../cluster/parts.js";
 import History from "../history.js";
 import { useUsage } from "../usage.js";
 import { cancelDrain, drain, setEligibility } from "./actions.js";
@@ -15,9 +16,9 @@ import { Metadata } from "./metadata.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {ClientHostVolume, DriverInfo, Node, NodeEvent} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @param {{node: Node, left?: number}} props */
 function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, Events }, left }) {

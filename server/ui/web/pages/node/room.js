@@ -1,7 +1,7 @@
 // The state of nodes and their reserved resources, as the list and a node's page show them.
 import { mebibytes, megahertz } from "../../core/format.js";
-import { Bar } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Bar } from "../../parts/basics.js";
 
 /** @import {NodeOverview, UsageRow} from "../../core/api_types.js" */
 

@@ -1,16 +1,16 @@
 // The allocations that changed last.
 import { allocationLink, jobLink, namespace, nodeLink } from "../../core/address.js";
 import { short } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Id, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { jobOf, statusMessage, stateOf } from "../allocation/state.js";
+import { Id, Section, State, Time } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
+import { jobOf, stateOf, statusMessage } from "../allocation/state.js";
 
 /** @import {AllocListStub} from "../../core/api_types.js" */
 
 const ROWS = 10;
 
-/** @type {import("../../core/list.js").Column<AllocListStub>[]} */
+/** @type {import("../../parts/list.js").Column<AllocListStub>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => <Time at={it.ModifyTime} /> },
   { title: "Allocation", cell: (it) => <Id id={it.ID} href={allocationLink(it.ID)} /> },

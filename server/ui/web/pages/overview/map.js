@@ -2,10 +2,10 @@
 import { allocationLink, namespace, navigate, nodeLink } from "../../core/address.js";
 import { compareNames, count, mebibytes, megahertz, number } from "../../core/format.js";
 import { theme } from "../../core/frame.js";
-import { FilterLine, searchText } from "../../core/list.js";
-import { Bar, Empty, Section, State, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useEffect, useRef } from "../../lib/core.js";
+import { Bar, Empty, Section, State, toneOf } from "../../parts/basics.js";
+import { FilterLine, searchText } from "../../parts/list.js";
 
 /** @import {AllocTile, ClusterProblem, NodeOverview, UsageRow} from "../../core/api_types.js" */
 /** @import {UsageOf} from "../usage.js" */

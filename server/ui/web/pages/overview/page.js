@@ -1,11 +1,11 @@
 // The first page: problems that need an operator, the applications, totals, and the map of the nodes.
 import { jobLink, link, logsLink, namespace } from "../../core/address.js";
 import { count, mebibytes, megahertz, number } from "../../core/format.js";
-import { Action, Bar, Command, Notice, Page, Section, Sentence, State, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Action, Bar, Command, loaded, Notice, Page, Section, Sentence, State } from "../../parts/basics.js";
+import { lazy } from "../../parts/lazy.js";
 import { FirstApplications } from "../apps/list.js";
 import { useServerHealth } from "../cluster/server_health.js";
-import { lazy } from "../job/lazy.js";
 import { NoJobs } from "../jobs.js";
 import { RouteState, Url } from "../services/address.js";
 import { useUsage } from "../usage.js";

@@ -1,10 +1,10 @@
 // The URLs of routes.
 import { externalLink } from "../../core/address.js";
-import { Copy, State } from "../../core/parts.js";
+import { Copy, State } from "../../parts/basics.js";
 
 /** @import {ServiceRoute} from "../../core/api_types.js" */
 
-/** @type {Record<string, import("../../core/parts.js").Tone>} */
+/** @type {Record<string, import("../../parts/basics.js").Tone>} */
 const TONES = { asleep: "idle", unserved: "warn", contested: "warn" };
 
 /** @param {{route: ServiceRoute}} props */

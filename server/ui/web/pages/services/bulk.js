@@ -1,8 +1,8 @@
 // Actions on the ticked instances of a service.
 import { get, path } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { short } from "../../core/format.js";
-import { Failure } from "../../core/parts.js";
+import { Failure } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
 import { restart, stop } from "../allocation/actions.js";
 
 /** @import {ServiceRegistration} from "../../core/api_types.js" */

@@ -1,10 +1,11 @@
 // The certificates of the ingress, which are kept in variables.
+import { useAnswer } from "../../core/answer.js";
 import { get } from "../../core/api.js";
 import { count } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Command, Empty, loaded, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { pageOf, useAnswer } from "../cluster/parts.js";
+import { Command, Empty, loaded, State } from "../../parts/basics.js";
+import { Table } from "../../parts/list.js";
+import { pageOf } from "../../parts/local_list.js";
 import { variableLink, variableRoute } from "../variables/shared.js";
 import { readCertificate } from "./x509.js";
 
@@ -40,7 +41,7 @@ function timeLeft({ found }) {
   );
 }
 
-/** @type {import("../../core/list.js").Column<Row>[]} */
+/** @type {import("../../parts/list.js").Column<Row>[]} */
 const COLUMNS = [
   {
     title: "Variable",

@@ -2,18 +2,19 @@
 import { allocationLink, link, logsLink, namespace, nodeLink, splitNamespace } from "../../core/address.js";
 import { path, quote } from "../../core/api.js";
 import { number } from "../../core/format.js";
-import { FilterLine, List, Table, wordsIn } from "../../core/list.js";
-import { Bar, Command, Copy, Empty, Id, loaded, Page, Section, Sentence, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { byId, isSearched, jobAnchor, namespaceTag, none, pageOf, tags } from "../cluster/parts.js";
+import { Bar, Command, Copy, Empty, Id, loaded, Page, Section, Sentence, State } from "../../parts/basics.js";
+import { byId, jobAnchor, namespaceTag, none, tags } from "../../parts/cells.js";
+import { FilterLine, List, Table, wordsIn } from "../../parts/list.js";
+import { isSearched, pageOf } from "../../parts/local_list.js";
 import { RouteState, Url } from "./address.js";
 import { TICKED_INSTANCES } from "./bulk.js";
 import { Certificates } from "./certificates.js";
 import { ServiceTraffic, trafficColumns, useTraffic } from "./traffic.js";
 
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {ServiceRegistration, ServiceRoute, ServiceSummary} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @typedef {Pick<ServiceSummary, "ServiceName" | "Namespace">} Service */
 

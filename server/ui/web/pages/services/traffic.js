@@ -1,16 +1,16 @@
 // Requests that the ingress proxies have passed to services in the last minute.
 import { path } from "../../core/api.js";
 import { latency, percentage, rate } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useMemo, useRef } from "../../lib/core.js";
-import { none } from "../cluster/parts.js";
+import { Section } from "../../parts/basics.js";
+import { none } from "../../parts/cells.js";
+import { Table } from "../../parts/list.js";
 import History from "../history.js";
 import { USAGE_EVERY_MS } from "../usage.js";
 
 /** @import {TrafficRow} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @typedef {Pick<TrafficRow, "Namespace" | "Service" | "Route">} Target An empty `Route` is the whole service. */
 /** @typedef {TrafficRow & {rates: number[]}} Series `rates` are the last values of `RequestsPerSecond`. */

@@ -1,9 +1,9 @@
 // The folders of git that the cluster follows.
 import { namespace } from "../../core/address.js";
-import { FilterLine, Table } from "../../core/list.js";
-import { Command, Empty, loaded, Page, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { isSearched, pageOf } from "../cluster/parts.js";
+import { Command, Empty, loaded, Page, State } from "../../parts/basics.js";
+import { FilterLine, Table } from "../../parts/list.js";
+import { isSearched, pageOf } from "../../parts/local_list.js";
 import { Commit, EVERY_MS, healthyJobs, sourceLink, WATCHED } from "./parts.js";
 
 /** @import {GitSource} from "../../core/api_types.js" */
@@ -11,7 +11,7 @@ import { Commit, EVERY_MS, healthyJobs, sourceLink, WATCHED } from "./parts.js";
 /** @param {GitSource} it */
 const keyOf = (it) => `${it.Name}@${it.Namespace}`;
 
-/** @type {import("../../core/list.js").Column<GitSource>[]} */
+/** @type {import("../../parts/list.js").Column<GitSource>[]} */
 const COLUMNS = [
   { title: "Name", cell: (it) => <a href={sourceLink(it)}>{it.Name}</a> },
   { title: "Namespace", cell: (it) => it.Namespace },

@@ -1,10 +1,10 @@
 // A source: its commit, how each job stands to git, and the differences.
 import { link, splitNamespace } from "../../core/address.js";
 import { path, put } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { duration } from "../../core/format.js";
-import { Action, Empty, Facts, loaded, Notice, Page, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Action, Empty, Facts, loaded, Notice, Page, Section } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
 import {
   AppError,
   AppWarnings,
@@ -19,8 +19,8 @@ import { appLink } from "../apps/parts.js";
 import { PlanView } from "../job/diff.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
 
-/** @import {Fact} from "../../core/parts.js" */
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Fact} from "../../parts/basics.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {GitSource, SourceJob} from "../../core/api_types.js" */
 
 const MAX_NAMED = 10;
@@ -88,7 +88,7 @@ const resume = (source) =>
     run: () => send(source, "resume").then(() => `${source.Name} follows git again`),
   });
 
-/** @type {import("../../core/list.js").Column<SourceJob>} */
+/** @type {import("../../parts/list.js").Column<SourceJob>} */
 const COMMIT_COLUMN = { title: "Commit", kind: "minor", cell: (it) => <Commit id={it.Commit} /> };
 const COLUMNS = [...JOB_COLUMNS.slice(0, -1), COMMIT_COLUMN, ...JOB_COLUMNS.slice(-1)];
 

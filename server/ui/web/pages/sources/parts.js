@@ -1,8 +1,8 @@
 // What the pages of sources share with those of applications and jobs.
 import { link } from "../../core/address.js";
 import { path } from "../../core/api.js";
-import { Notice } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { Notice } from "../../parts/basics.js";
 
 /** @import {JobKey} from "../../core/address.js" */
 

@@ -2,13 +2,13 @@
 import { allocationLink, link, namespace, nodeLink } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
-import { List, Table, wordsIn } from "../../core/list.js";
-import { Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { byId, jobAnchor, namespaceTag, tags } from "../cluster/parts.js";
+import { Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../../parts/basics.js";
+import { byId, jobAnchor, namespaceTag, tags } from "../../parts/cells.js";
+import { List, Table, wordsIn } from "../../parts/list.js";
 
 /** @import {AllocListStub, CsiAttachment, CsiPluginStub, CsiVolume} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /**
  * A row of `/volumes?type=csi`. The OpenAPI document has only the host volumes of that route.

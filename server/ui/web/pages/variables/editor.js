@@ -1,12 +1,12 @@
 // The form for a variable. It writes only over the version that it began with.
 import { namespace, navigate, param } from "../../core/address.js";
 import { ApiError, get, put } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
-import { Table } from "../../core/list.js";
-import { Action, Notice } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useState } from "../../lib/core.js";
-import { entered, Field, submitted } from "../cluster/parts.js";
+import { Action, Notice } from "../../parts/basics.js";
+import { ask } from "../../parts/dialog.js";
+import { entered, Field, submitted } from "../../parts/form.js";
+import { Table } from "../../parts/list.js";
 import { concealed, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
 
 /** @import {Variable} from "../../core/api_types.js" */
@@ -44,7 +44,7 @@ function Conflict({ theirs, mine, isNew, isShown, onTake, onKeep }) {
   const rows = theirs.Items ? differences(theirs.Items, mine) : [];
   const side = (/** @type {string | undefined} */ value) =>
     value === undefined ? <span class="muted">absent</span> : concealed(value, isShown);
-  /** @type {import("../../core/list.js").Column<typeof rows[0]>[]} */
+  /** @type {import("../../parts/list.js").Column<typeof rows[0]>[]} */
   const columns = [
     { title: "Key", cell: (it) => <code>{it.name}</code> },
     { title: "Stored now", kind: "wrap", cell: (it) => side(it.one) },

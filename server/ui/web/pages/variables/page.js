@@ -1,20 +1,22 @@
 // Variables: their paths as folders, and one variable.
 import { jobLink, link, namespace, navigate, param, settings, splitNamespace } from "../../core/address.js";
+import { useAnswer } from "../../core/answer.js";
 import { get, remove } from "../../core/api.js";
-import { ask } from "../../core/dialog.js";
 import { count } from "../../core/format.js";
-import { FilterLine, searchText, Table, wordsIn } from "../../core/list.js";
-import { Action, Command, Copy, Empty, Facts, loaded, Page, Section, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { useState } from "../../lib/core.js";
-import { namespaceTag, pageOf, useAnswer } from "../cluster/parts.js";
+import { Action, Command, Copy, Empty, Facts, loaded, Page, Section, Time } from "../../parts/basics.js";
+import { namespaceTag } from "../../parts/cells.js";
+import { ask } from "../../parts/dialog.js";
+import { FilterLine, searchText, Table, wordsIn } from "../../parts/list.js";
+import { pageOf } from "../../parts/local_list.js";
 import { Editor } from "./editor.js";
 import { concealed, crumbsOf, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
 import { VariableUse } from "./use.js";
 
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 /** @import {Variable} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 /** @import {VariableKey} from "./shared.js" */
 
 /** @typedef {{name: string, href: string, changed: number, variable?: Variable, size: number}} Entry A variable, or a folder of `size` variables. */

@@ -2,7 +2,7 @@
 import { link } from "../../core/address.js";
 import { path } from "../../core/api.js";
 
-/** @import {Link} from "../../core/parts.js" */
+/** @import {Link} from "../../parts/basics.js" */
 
 /** @typedef {{Path: string, Namespace: string}} VariableKey */
 

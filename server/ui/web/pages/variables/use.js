@@ -1,13 +1,13 @@
 // The tasks that use a variable, and the policies that cover it.
 import { link } from "../../core/address.js";
 import { count } from "../../core/format.js";
-import { Table } from "../../core/list.js";
-import { Section, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { jobAnchor, namespaceTag } from "../cluster/parts.js";
+import { Section, State } from "../../parts/basics.js";
+import { jobAnchor, namespaceTag } from "../../parts/cells.js";
+import { Table } from "../../parts/list.js";
 
 /** @import {VariablePolicy, VariableTask} from "../../core/api_types.js" */
-/** @import {Column} from "../../core/list.js" */
+/** @import {Column} from "../../parts/list.js" */
 
 /** @type {Column<VariableTask>[]} */
 const TASKS = [

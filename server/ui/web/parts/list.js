@@ -1,14 +1,14 @@
 // Tables, and lists that the server filters and cuts into pages.
+import { param, setParams, settings } from "../core/address.js";
+import { quote } from "../core/api.js";
+import { count, number } from "../core/format.js";
+import { useRead } from "../core/read.js";
 import { useEffect, useRef, useState } from "../lib/core.js";
-import { param, setParams, settings } from "./address.js";
-import { quote } from "./api.js";
+import { Action, Empty, Icon, loaded } from "./basics.js";
 import { hasNotes } from "./dialog.js";
-import { count, number } from "./format.js";
-import { Action, Empty, Icon, loaded } from "./parts.js";
-import { useRead } from "./read.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Params} from "./address.js" */
+/** @import {Params} from "../core/address.js" */
 
 /**
  * @template T
@@ -246,7 +246,7 @@ export function wordsIn(text, fields) {
 /**
  * @template T
  * @typedef {object} ListProps
- * @property {import("./api_types.js").RouteTo<unknown[]>} route
+ * @property {import("../core/api_types.js").RouteTo<unknown[]>} route
  * @property {Params} [params] A `filter` in them is combined with the user's.
  * @property {string[]} watch
  * @property {number} [every] Milliseconds between reads, for an order that changes without events.

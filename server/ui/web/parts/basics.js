@@ -1,12 +1,12 @@
 // The components that all pages share.
+import { address, asset, link, settings } from "../core/address.js";
+import { codeOf } from "../core/api.js";
+import { duration, millis, short, withShortIds } from "../core/format.js";
+import { isTokenKnown, token } from "../core/session.js";
 import { signal, useEffect, useId, useState } from "../lib/core.js";
-import { address, asset, link, settings } from "./address.js";
-import { codeOf } from "./api.js";
-import { duration, millis, short, withShortIds } from "./format.js";
-import { isTokenKnown, token } from "./session.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Read} from "./read.js" */
+/** @import {Read} from "../core/read.js" */
 
 /** Strokes on a grid of 16. */
 const ICONS = {

@@ -1,7 +1,7 @@
 // Dialogs before a change, and notes after it.
+import { address } from "../core/address.js";
 import { signal, useLayoutEffect, useRef, useState } from "../lib/core.js";
-import { address } from "./address.js";
-import { Failure } from "./parts.js";
+import { Failure } from "./basics.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 

@@ -1,5 +1,5 @@
 // Parts of a page that are loaded on demand.
-import { useEffect, useState } from "../../lib/core.js";
+import { useEffect, useState } from "../lib/core.js";
 
 /** @import {FunctionComponent} from "preact" */
 
