@@ -23,6 +23,9 @@ const RPC_PORT: u16 = 4647;
 /// Time without a response after which a server counts as failed. Raft heartbeats are sent ten times per second.
 const SILENCE: Duration = Duration::from_secs(2);
 
+/// Time for a server to win the election that a transfer of the leadership begins.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How long `force-leave` waits for a server to fall silent.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -80,6 +83,7 @@ impl ServerMembership for ServerControlPlane {
         let noop = target.id == from.id;
         if !noop {
             self.node.transfer_leadership(target.id).await.map_err(to_http_error)?;
+            self.await_leader(&target).await?;
         }
         Ok(TransferLeadership { from: raft_server(&from), to: raft_server(&target), noop, err: None })
     }
@@ -127,6 +131,19 @@ impl ServerMembership for ServerControlPlane {
 }
 
 impl ServerControlPlane {
+    /// Waits until `target` leads. A server that has died never does, and then any other may win the election.
+    async fn await_leader(&self, target: &MemberStatus) -> HttpResult<()> {
+        let mut leadership = self.node.leadership();
+        let elected = leadership.wait_for(|now| now.leader == Some(target.id));
+        if tokio::time::timeout(TRANSFER_TIMEOUT, elected).await.is_ok_and(|seen| seen.is_ok()) {
+            return Ok(());
+        }
+        let leader = self.find_member(|status| status.leader);
+        let instead = leader.map_or_else(|| "no server".to_owned(), |status| status.member.name);
+        let message = format!("{} has not taken the leadership, and {instead} leads", target.member.name);
+        Err(orch_http::Error::new(Kind::Conflict, message))
+    }
+
     pub(super) fn find_member(&self, found: impl Fn(&MemberStatus) -> bool) -> Option<MemberStatus> {
         self.node.members().into_iter().find(found)
     }
