@@ -481,7 +481,9 @@ fn parse_job(request: &orch_api::job::JobParseRequest) -> Result<orch_model::Job
     } else {
         vec![Source::new("variables", request.variables.clone())]
     };
-    let options = ParseOptions { variables: Variables { files, ..Variables::default() }, ..ParseOptions::default() };
+    let flags = request.variable_flags.clone().into_iter().collect();
+    let variables = Variables { files, flags, ..Variables::default() };
+    let options = ParseOptions { variables, ..ParseOptions::default() };
     match orch_jobspec::parse(Source::new("input.hcl", request.job_hcl.clone()), &options) {
         Ok(parsed) => Ok(parsed.job),
         Err(diagnostics) => Err(diagnostics.to_string()),

@@ -206,6 +206,9 @@ pub struct JobParseRequest {
     pub job_hcl: String,
     /// Variables in the format of a variable file.
     pub variables: String,
+    /// Values as `-var` takes them. They override `variables`.
+    #[json(omit_empty)]
+    pub variable_flags: BTreeMap<String, String>,
     /// Whether to fill in defaults.
     pub canonicalize: bool,
 }

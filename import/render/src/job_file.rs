@@ -75,17 +75,37 @@ pub fn read_with(source: Source, options: ParseOptions) -> anyhow::Result<ReadJo
         }
         _ => return Err(checked.diagnostics.into()),
     };
-    let Variables { environment, flags, files, .. } = options.variables;
+    let ParseOptions { variables: Variables { environment, flags, files, .. }, file_access } = options;
     let mut variable_flags = used_environment(environment, &source, &files)?;
     variable_flags.extend(flags);
     let submission = JobSubmission {
         source: source.text().to_owned(),
         format: "hcl2".to_owned(),
         variable_flags,
-        variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
+        variables: as_one_file(&files, file_access)?,
         ..JobSubmission::default()
     };
     Ok(ReadJob { job, submission, path, advice, doubts: checked.doubts.into_vec(), warnings })
+}
+
+/// A variable file with the effect of all `files`. Their texts cannot be joined: a name may be in two, and one may be JSON.
+fn as_one_file(files: &[Source], file_access: FileAccess) -> Result<String, Diagnostics> {
+    if let [file] = files {
+        return Ok(file.text().to_owned());
+    }
+    let scope = Scope::new(UnknownRoots::KeepLiteral, file_access);
+    // The parser has reported the mistakes in these files.
+    let ignored = Diagnostics::new();
+    let mut values = BTreeMap::new();
+    for file in files {
+        let file = orch_hcl::parse(file.clone())?;
+        for (name, attribute) in file.reader(&scope, &ignored).attributes() {
+            if let Ok(value) = attribute.expr.evaluate(&scope) {
+                values.insert(name, value);
+            }
+        }
+    }
+    Ok(orch_hcl::write(|top| values.iter().for_each(|(name, value)| top.attribute(name, value))))
 }
 
 /// The values of `environment` for variables that `job` declares and that none of `files` sets.
@@ -126,6 +146,34 @@ mod tests {
 
     fn pairs<T: FromIterator<(String, String)>>(pairs: &[(&str, &str)]) -> T {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn the_submission_of_several_variable_files_gives_the_same_job_again() {
+        let text = r#"
+            variables {
+              db   = "test"
+              args = ["none"]
+            }
+            job "web" {
+              task "app" {
+                driver = "raw_exec"
+                config {
+                  command = var.db
+                  args    = var.args
+                }
+              }
+            }"#;
+        let read = |files| {
+            let variables = Variables { files, ..Variables::default() };
+            read_with(Source::new("web.hcl", text), ParseOptions { variables, ..ParseOptions::default() }).unwrap()
+        };
+        let first = read(vec![
+            Source::new("a.hcl", "db = \"staging\"\nargs = [\n  \"$${var.db}\",\n  \"a\\r\\nb\",\n]"),
+            Source::new("b.json", r#"{"db": "prod"}"#),
+        ]);
+        assert!(first.submission.variables.contains("prod") && !first.submission.variables.contains("staging"));
+        assert_eq!(read(vec![Source::new("variables", first.submission.variables)]).job, first.job);
     }
 
     #[test]

@@ -26,7 +26,8 @@ pub(crate) fn check_size(texts: &[&str]) -> Result<(), Error> {
 
 /// Parses a job on a thread of its own, so that other requests do not wait for it.
 pub(crate) async fn parse_job(shared: &Shared, request: JobParseRequest) -> Result<Job, Error> {
-    check_size(&[&request.job_hcl, &request.variables])?;
+    let texts = [&request.job_hcl, &request.variables].into_iter().chain(request.variable_flags.values());
+    check_size(&texts.map(String::as_str).collect::<Vec<_>>())?;
     let permit =
         Arc::clone(&shared.parsers).acquire_owned().await.map_err(|error| Error::internal(error.to_string()))?;
     let parse = Arc::clone(&shared.agent.parse_job);

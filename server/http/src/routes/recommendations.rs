@@ -225,9 +225,12 @@ async fn resize(call: &Call, state: &State, stored: &Job, chosen: &[&Recommendat
     command.enforce_index = Some(stored.job_modify_index);
     // The autoscaler changes counts without a new version.
     command.preserve_counts = true;
-    // The source text has the old resources, so the new version has none.
-    command.submission =
-        call.submitter().await?.map(|submitter| Submission { submitter: Some(submitter), ..Submission::default() });
+    // As after scaling, the text stays although it has the old figures.
+    let text = state.submission(&stored.version_key()).filter(|text| !text.lacks_source());
+    command.submission = text.map(|text| Submission { submitter: None, ..Submission::clone(text) });
+    if let Some(submitter) = call.submitter().await? {
+        command.submission.get_or_insert_default().submitter = Some(submitter);
+    }
     let written = call.write_job(Command::RegisterJob(Box::new(command))).await?;
     if written.job_modify_index == stored.job_modify_index {
         // The job had these values already, so no version was written.
