@@ -28,6 +28,9 @@ pub struct JobLogLine {
     /// Why output is missing.
     #[json(omit_empty)]
     pub error: String,
+    /// With an error: the name of the node, if the cause is that it does not answer.
+    #[json(omit_empty)]
+    pub silent_node: String,
 }
 
 impl JobLogLine {

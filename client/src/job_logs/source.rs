@@ -47,7 +47,7 @@ impl LogSource {
             stream: self.files.stream.to_string(),
             text: text.into_owned(),
             truncated,
-            error: String::new(),
+            ..JobLogLine::default()
         })
     }
 

@@ -166,7 +166,11 @@ impl NodeReader {
             allocs.push(String::new());
         }
         for alloc in allocs {
-            let _request_ended = to.send(NodeLogLine::error(&alloc, message.clone())).await;
+            let mut report = NodeLogLine::error(&alloc, message.clone());
+            if !matches!(failure, NodeFailure::Older) {
+                report.line.silent_node.clone_from(&name);
+            }
+            let _request_ended = to.send(report).await;
         }
     }
 }
