@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use orch_go_json::GoJson;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::json::Time;
 
 /// The certificates for services, and answers to certificate authorities.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -30,6 +33,19 @@ pub const NAMESPACE_CERTIFICATES: &str = "ingress/namespaces/";
 
 /// Variables with certificates that are being issued are below this path.
 pub const ORDERS: &str = "ingress/orders/";
+
+/// The names and dates of a certificate. Its signature is not verified.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+pub struct CertificateSummary {
+    /// The host names for which it is valid.
+    pub names: Vec<String>,
+    /// The name of the CA that has signed it.
+    pub issuer: String,
+    /// The start of its validity.
+    pub not_before: Time,
+    /// The end of its validity.
+    pub not_after: Time,
+}
 
 /// The answer to an ACME challenge, which proves to a CA that a host name is ours.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -30,6 +30,11 @@ pub struct CertificateInfo {
 }
 
 impl CertificateInfo {
+    /// Reads the first certificate of a chain in PEM.
+    pub fn of_pem(pem: &str) -> Option<Self> {
+        Self::of(crate::der::certificates(pem).ok()?.first()?).ok()
+    }
+
     /// Reads a certificate in DER. The error says what is wrong with it.
     pub fn of(der: &[u8]) -> Result<Self, String> {
         let (_, certificate) = X509Certificate::from_der(der).map_err(|error| error.to_string())?;

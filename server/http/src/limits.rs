@@ -16,6 +16,10 @@ pub(crate) const HCL_PARSERS: usize = 2;
 pub(crate) const PAYLOAD_BYTES: usize = 16 * 1024;
 /// Bytes of a request's query.
 pub(crate) const QUERY_BYTES: usize = 64 * 1024;
+/// Number of responses that are kept for repetitions of their requests, the bytes of each, and for how long.
+pub(crate) const KEPT_REPLIES: usize = 1024;
+pub(crate) const KEPT_REPLY_BYTES: usize = 16 * 1024;
+pub(crate) const REPLY_LIFETIME: Duration = Duration::from_secs(600);
 /// Minimum size of a response to compress, in bytes.
 pub(crate) const GZIP_BYTES: usize = 1024;
 /// Minimum size to compress on a blocking thread, in bytes.

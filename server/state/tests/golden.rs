@@ -95,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 243][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 245][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -282,7 +282,9 @@ fn check_partitions(state: &State, format: u16) {
         assert!(namespaces.is_empty() && pools.is_empty());
         return;
     }
-    assert_eq!((namespaces, pools), (vec!["apps", "default"], vec!["all", "default", "gpu"]));
+    assert_eq!(namespaces, if format < 11 { &["apps", "default"][..] } else { &["apps", "default", "edited"] });
+    assert_eq!(pools, ["all", "default", "gpu"]);
+    assert!(state.namespace(&"edited".into()).is_none_or(|edited| edited.description == "changed"));
     let apps = state.namespace(&"apps".into()).unwrap();
     assert!(!apps.task_drivers.permits("raw_exec") && apps.meta["owner"] == "ops");
     assert_eq!((state.algorithm_of("gpu"), state.algorithm_of("default")), (Algorithm::Spread, Algorithm::Binpack));

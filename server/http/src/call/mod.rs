@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+pub(crate) mod check_and_set;
 pub(crate) mod contract;
 pub(crate) mod hcl;
 pub(crate) mod query;
@@ -31,6 +32,7 @@ use self::contract::{Contract, Shape};
 use crate::access::{Access, Caller, Lease, Resolver, Target, lacking, lacking_right};
 use crate::agent::Agent;
 use crate::caches::mesh_survey::MeshSurvey;
+use crate::caches::replies::Replies;
 use crate::caches::row_texts::RowTexts;
 use crate::caches::signing::Signers;
 use crate::caches::survey::SurveyCache;
@@ -75,6 +77,7 @@ pub(crate) struct Shared {
     pub(crate) mesh: SurveyCache<MeshSurvey>,
     /// The rows of lists of jobs.
     pub(crate) job_texts: RowTexts<JobRow>,
+    pub(crate) replies: Replies,
     /// When the agent began to answer.
     pub(crate) started: Instant,
 }

@@ -20,6 +20,7 @@ use self::audit::AuditedRequest;
 use self::table::Table;
 use crate::access::{Attribution, Door, KnownCaller, Resolver, authorise, denied};
 use crate::agent::Agent;
+use crate::caches::replies::{Replies, RequestKey};
 use crate::caches::row_texts::RowTexts;
 use crate::caches::signing::Signers;
 use crate::caches::survey::SurveyCache;
@@ -79,6 +80,7 @@ fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) ->
         usage: SurveyCache::new(),
         mesh: SurveyCache::new(),
         job_texts: RowTexts::new(),
+        replies: Replies::default(),
         started: Instant::now(),
     });
     let router = |audience| {
@@ -269,7 +271,12 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
         false => call,
     };
     let lease = call.lease();
-    let response = route.answer(call, found.name.to_owned()).await?;
+    let key = if verb == Verb::Get { None } else { call.inspect_request(RequestKey::of) };
+    let answer = route.answer(call, found.name.to_owned());
+    let response = match key {
+        Some(key) => shared.replies.once(key, answer).await?,
+        None => answer.await?,
+    };
     if !changes && lease.was_open_until_now() {
         // The handler may have waited for a newer state than the one that authorised the request.
         return Err(denied());

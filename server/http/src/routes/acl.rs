@@ -15,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Response;
 use crate::access::denied;
+use crate::call::check_and_set::{CREATE, HASH};
 use crate::call::{Call, query};
 use crate::control::{Scope, Table};
 use crate::error::Error;
@@ -45,6 +46,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .reads::<AclPolicy>(),
         Route::put("/v1/acl/policy/{policy_name}", Access::Management, "Create or update a policy", put)
             .at_home(Home::Authority)
+            .params(&[CREATE, HASH])
             .takes::<AclPolicy>(),
         Route::delete("/v1/acl/policy/{policy_name}", Access::Management, "Delete a policy", delete)
             .at_home(Home::Authority),
@@ -162,7 +164,8 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     crate::call::hcl::check_size(&[&policy.rules])?;
     Policy::parse(&policy.name, &policy.rules)
         .map_err(|error| Error::invalid(format!("failed to parse rules of the policy:\n{error}")))?;
-    let index = change(&call, commands::ChangeAcl::PutPolicy(policy)).await?.index;
+    let stored_hash = |state: &State| shape(state.acl_policy(&given.name)?).ok().map(|stored| stored.hash);
+    let index = call.put_hashed(commands::SettingWrite::Policy(policy), &stored_hash).await?;
     Ok(call.done_at(index))
 }
 

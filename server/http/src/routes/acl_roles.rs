@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::acl::{change, hash, must_be_enabled};
 use crate::Response;
 use crate::access::denied;
+use crate::call::check_and_set::{CREATE, HASH};
 use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
@@ -29,6 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .lists::<AclRole>(),
         Route::put("/v1/acl/role", Access::Management, "Create a role", |call| put(call, String::new()))
             .at_home(Home::Authority)
+            .params(&[CREATE, HASH])
             .takes::<AclRole>()
             .answers::<AclRole>(),
         Route::get("/v1/acl/role/{role_id}", Access::Token, READ, |call, id| {
@@ -41,6 +43,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .reads::<AclRole>(),
         Route::put("/v1/acl/role/{role_id}", Access::Management, "Update a role", put)
             .at_home(Home::Authority)
+            .params(&[CREATE, HASH])
             .takes::<AclRole>()
             .answers::<AclRole>(),
         Route::delete("/v1/acl/role/{role_id}", Access::Management, "Delete a role", delete).at_home(Home::Authority),
@@ -111,7 +114,8 @@ async fn put(mut call: Call, id: String) -> Result<Response, Error> {
     let indexes = StateIndex(0);
     let role = StoredRole { id, name, description, policies, create_index: indexes, modify_index: indexes };
     role.check().map_err(Error::invalid)?;
-    let index = change(&call, commands::ChangeAcl::PutRole(role)).await?.index;
+    let stored_hash = |state: &State| shape(state.acl_role(&id)?).ok().map(|stored| stored.hash);
+    let index = call.put_hashed(commands::SettingWrite::Role(role), &stored_hash).await?;
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     call.written(&shape(view.acl_role(&id).ok_or_else(|| Error::not_found(MISSING))?)?, index)
 }

@@ -17,6 +17,7 @@ use super::certificates::certified_agents;
 use super::job_policies::{self, JobPolicies};
 use crate::Response;
 use crate::access::hash_of;
+use crate::call::check_and_set::{CREATE, HASH};
 use crate::call::{Call, query};
 use crate::clock::{now, token_time};
 use crate::control::{AclBootstrapFiles, Consistency, ControlPlane, Scope, Table, View};
@@ -55,7 +56,8 @@ pub(crate) fn routes() -> Vec<Route> {
             .lists::<AclTokenListStub>()
             .params(&[flag("global", "Only tokens that are valid in all regions, or only others")]),
         Route::put("/v1/acl/token", Access::Management, "Create a token", create).at_home(Home::OfToken)
-            .takes::<AclToken>()
+            .params(&[CREATE, HASH])
+        .takes::<AclToken>()
             .answers::<AclToken>(),
         Route::get("/v1/acl/token/self", Access::Token, "Read the token of the request", own).reads::<AclToken>(),
         Route::get(
@@ -71,6 +73,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Update name, type, policies and roles of a token; creates an unknown one that has a `SecretID` and no `CreateIndex`",
             update,
         ).at_home(Home::OfToken)
+        .params(&[CREATE, HASH])
         .takes::<AclToken>()
         .answers::<AclToken>(),
         Route::delete(
@@ -237,12 +240,18 @@ async fn write_update(call: &Call, view: &View, id: AclTokenId, given: AclToken)
     }
     let Definition { name, kind, policies, roles, global: _ } = definition(view, &given)?;
     let token = StoredToken { name, kind, policies, roles, ..StoredToken::clone(stored) };
-    write(call, commands::ChangeAcl::UpdateToken(token), id).await
+    let stored_hash = |state: &State| shape(state, state.acl_token(&id)?).ok().map(|stored| stored.hash);
+    let index = call.put_hashed(commands::SettingWrite::Token(token), &stored_hash).await?;
+    written(call, id, index).await
 }
 
 /// Proposes the change of a token, and answers with the token.
 async fn write(call: &Call, wanted: commands::ChangeAcl, id: AclTokenId) -> Result<Response, Error> {
-    let index = change(call, wanted).await?.index;
+    written(call, id, change(call, wanted).await?.index).await
+}
+
+/// Answers with a token that was written at `index`.
+async fn written(call: &Call, id: AclTokenId, index: StateIndex) -> Result<Response, Error> {
     let control = call.agent.control()?;
     let view = control.view(Consistency::Stale).await?;
     let token = view.acl_token(&id).ok_or_else(|| Error::not_found(MISSING))?;

@@ -69,6 +69,7 @@ mod sources;
 mod standalone_services;
 mod stats;
 mod status;
+mod stored_certificates;
 mod task_keys;
 mod usage;
 mod variable_use;
@@ -139,7 +140,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 acl_login::routes(),
             ],
         ),
-        section("Variables", vec![variables::routes(), variable_use::routes()]),
+        section("Variables", vec![variables::routes(), variable_use::routes(), stored_certificates::routes()]),
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
         section(

@@ -1,9 +1,10 @@
 //! Namespaces.
 
 use orch_api::Namespace;
-use orch_state::{Command, RULES_WITH_QUEUE, commands};
+use orch_state::{Command, RULES_WITH_QUEUE, State, commands};
 
 use crate::Response;
+use crate::call::check_and_set::{CREATE, HASH};
 use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
@@ -21,10 +22,12 @@ pub(crate) fn routes() -> Vec<Route> {
             put(call, String::new())
         })
         .at_home(Home::Authority)
+        .params(&[CREATE, HASH])
         .takes::<Namespace>(),
         Route::get("/v1/namespace/{namespace}", ANY, "Read a namespace", read_namespace).reads::<Namespace>(),
         Route::put("/v1/namespace/{namespace}", Access::Management, "Create or update a namespace", put)
             .at_home(Home::Authority)
+            .params(&[CREATE, HASH])
             .takes::<Namespace>(),
         Route::delete("/v1/namespace/{namespace}", Access::Management, "Delete a namespace without jobs", delete)
             .at_home(Home::Authority),
@@ -80,7 +83,10 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     {
         return Err(Error::invalid(commands::TooNew.to_string()));
     }
-    call.write_plain(Command::PutNamespace(commands::PutNamespace { namespace: namespace.into() })).await
+    let name = namespace.name.clone();
+    let stored_hash = |state: &State| with_hash(Namespace::of(state.namespace(&name)?)).hash;
+    let write = commands::SettingWrite::Namespace(commands::PutNamespace { namespace: namespace.into() });
+    Ok(call.done_at(call.put_hashed(write, &stored_hash).await?))
 }
 
 fn with_hash(namespace: Namespace) -> Namespace {

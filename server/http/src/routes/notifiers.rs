@@ -5,10 +5,11 @@ use std::sync::Arc;
 use orch_api::notify::{Notifier, NotifierFormat, NotifierRequest, NotifierScope, NotifierTest};
 use orch_model::notify::{self, DEFAULT_DELAY, DELAYS, MAX_URL_BYTES, NotifierKey, NotifierSettings};
 use orch_model::{Namespace, Nanos, Timestamp};
-use orch_state::commands::{ChangeNotifier, NotifierChange, TooNew};
+use orch_state::commands::{ChangeNotifier, NotifierChange, SettingWrite, TooNew};
 use orch_state::{Command, RULES_WITH_EXPECTATIONS};
 
 use crate::Response;
+use crate::call::check_and_set::CREATE;
 use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{Consistency, Prerequisite, Scope, Table};
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put(NOTIFIER, WRITE, "Create a notifier, or replace its settings", put)
             .of_leader()
             .needs(Prerequisite::RootKey)
+            .params(&[CREATE])
             .takes::<NotifierRequest>()
             .answers::<Notifier>(),
         Route::delete(NOTIFIER, WRITE, "Delete a notifier", delete),
@@ -138,7 +140,10 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         labels: request.labels,
     };
     let has_same_url = former_url.as_deref() == Some(receiver.url.as_bytes());
-    write(&call, key, NotifierChange::Put { settings: Box::new(settings), has_same_url }).await
+    let change = NotifierChange::Put { settings: Box::new(settings), has_same_url };
+    let write = SettingWrite::Notifier(ChangeNotifier { key: key.clone(), change, is_by_operator: is_of_operator });
+    let index = call.put_setting(write).await?;
+    call.written(&row(&*stored(&call, &key).await?), index)
 }
 
 /// The address of the web UI, without `/ui/`. Messages have it unescaped.
@@ -173,7 +178,9 @@ async fn mute(call: Call, name: String) -> Result<Response, Error> {
     let time = Nanos::parse_with_days(given).filter(|time| (Nanos::ZERO..=LONGEST_MUTE).contains(time));
     let time =
         time.ok_or_else(|| Error::invalid(format!("a mute lasts up to a year, such as 2h or 3d, not {given:?}")))?;
-    write(&call, key(&call, name), NotifierChange::Mute(time)).await
+    let key = key(&call, name);
+    let index = call.propose(command(&call, key.clone(), NotifierChange::Mute(time))).await?.index;
+    call.written(&row(&*stored(&call, &key).await?), index)
 }
 
 async fn delete(call: Call, name: String) -> Result<Response, Error> {
@@ -182,9 +189,4 @@ async fn delete(call: Call, name: String) -> Result<Response, Error> {
 
 fn command(call: &Call, key: NotifierKey, change: NotifierChange) -> Command {
     Command::ChangeNotifier(Box::new(ChangeNotifier { key, change, is_by_operator: is_operator(call) }))
-}
-
-async fn write(call: &Call, key: NotifierKey, change: NotifierChange) -> Result<Response, Error> {
-    let index = call.propose(command(call, key.clone(), change)).await?.index;
-    call.written(&row(&*stored(call, &key).await?), index)
 }

@@ -14,6 +14,7 @@ mod cross_site;
 mod deployments;
 mod description;
 mod drain_preview;
+mod edits;
 mod events;
 mod expectations;
 mod fuzzy_search;

@@ -28,6 +28,7 @@ mod change_deployment;
 mod change_login;
 mod change_queue;
 mod change_source;
+mod check_and_set;
 mod check_digest;
 mod cluster;
 mod csi_volumes;
@@ -88,6 +89,7 @@ pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailur
 pub use change_login::ChangeLogin;
 pub use change_queue::{ChangeQueue, QueueChange};
 pub use change_source::{ChangeSource, SourceChange};
+pub use check_and_set::{CheckAndSet, SettingWrite};
 pub use check_digest::CheckDigest;
 pub use cluster::{FormCluster, RaiseVersion};
 pub use csi_volumes::ChangeCsiVolume;
@@ -289,6 +291,8 @@ commands! {
     ChangeService(ChangeService) = "change_service", rules 11, |command| Namespace(&command.namespace);
     /// Accept a revision of a Compose project or of a pack.
     SubmitApp(Box<SubmitApp>) = "submit_app", rules 11, |command| Namespace(&command.key.namespace);
+    /// Write a setting unless it has changed since it was read.
+    CheckAndSet(Box<CheckAndSet>) = "check_and_set", rules 11, |command| command.subject();
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.
@@ -317,6 +321,7 @@ impl Command {
                 | Self::ChangeSource(_)
                 | Self::ChangeNotifier(_)
                 | Self::ChangeCsiVolume(_)
+                | Self::CheckAndSet(_)
                 | Self::PutHostVolume(_)
                 | Self::PutNamespace(_)
                 | Self::PutNodePool(_)

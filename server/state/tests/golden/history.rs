@@ -42,6 +42,8 @@ use uuid::Uuid;
 mod apps;
 #[path = "csi.rs"]
 mod csi;
+#[path = "edits.rs"]
+mod edits;
 #[path = "health.rs"]
 mod health;
 #[path = "mesh.rs"]
@@ -191,11 +193,10 @@ pub(crate) fn history() -> Vec<Entry> {
     let withdraw = Command::ChangeRollout(ChangeRollout::Withdraw { job: key("far") });
     entries.extend([first, first + 1].map(|second| Entry { id, ..entry(second, withdraw.clone()) }));
     entries.extend((first + 2..).zip(names::commands()).map(|(second, command)| entry(second, command)));
-    let first = entries.len() as u64 + 1;
-    entries.extend((first.cast_signed()..).zip(apps::commands(first)).map(|(second, command)| entry(second, command)));
-    let first = entries.len() as u64 + 1;
-    entries
-        .extend((first.cast_signed()..).zip(health::commands(first)).map(|(second, command)| entry(second, command)));
+    for commands in [apps::commands, health::commands, edits::commands] {
+        let first = entries.len() as u64 + 1;
+        entries.extend((first.cast_signed()..).zip(commands(first)).map(|(second, command)| entry(second, command)));
+    }
     entries
 }
 

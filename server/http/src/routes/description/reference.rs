@@ -19,6 +19,7 @@ requests to a server. `/v1/openapi.json` describes the same routes with the type
 
 - `PUT` and `POST` are equivalent. Field names in a body are not case-sensitive.
 - Errors are plain text with a status of 400 or above. Their header `X-Orch-Error` has a [code](#codes-of-errors).
+- A write with the header `Idempotency-Key` [can be repeated](scripting.md#repeating-a-request).
 - The ID of a job may contain slashes, written as `/` or `%2F`.
 - The last column names the capability that a [policy](acl.md) must grant, if access control is on.
 
