@@ -91,6 +91,12 @@ fn signing_in_and_access_control() {
 }
 
 #[test]
+fn forms_meet_taken_names_expired_tokens_lost_answers_and_second_tabs() {
+    let cluster = Cluster::empty();
+    browse("forms", &cluster, &dev(&cluster, "acl { enabled = true }"), &[]);
+}
+
+#[test]
 fn a_private_cluster_signs_its_owner_in() {
     let cluster = Cluster::empty();
     let role = Role::Server { expect: 1, join: Vec::new() };

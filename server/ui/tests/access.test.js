@@ -286,24 +286,11 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
   await page.goto("settings/tokens?back=/ui/administration");
   await signIn(page, root);
 
-  await begin("policy", "look");
-  await press(page, "Create");
-  await confirm(page, "Create");
-  await page.getByText("look exists already").waitFor();
-  await confirm(page, "Cancel");
-  await page.getByLabel("Name", { exact: true }).fill("deploy");
+  await begin("policy", "deploy");
   await finish("Create");
   await follow(page, "deploy");
   await page.getByLabel("Rules").fill('namespace "apps" { policy = "write" }');
   await inspect(page, "policy");
-  await api("/acl/policy/deploy", { body: { Name: "deploy", Rules: 'namespace "apps" { policy = "deny" }' } });
-  await press(page, "Save");
-  await confirm(page, "Save");
-  await page.getByText("The policy has changed meanwhile").waitFor();
-  await confirm(page, "Cancel");
-  await follow(page, "Policies");
-  await follow(page, "deploy");
-  await page.getByLabel("Rules").fill('namespace "apps" { policy = "write" }');
   await finish("Save");
   assert.equal((await api("/acl/policy/deploy")).Rules, 'namespace "apps" { policy = "write" }');
   assert.equal((await api("/acl/policy/look")).Rules, READ_ONLY);

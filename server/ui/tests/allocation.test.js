@@ -242,7 +242,7 @@ browse("ticked allocations are restarted, and a stopped one leads to its replace
 
 browse("pages say so if nodes do not answer", async (page) => {
   const lines = [12, 2, 3, 4].map((number) =>
-    JSON.stringify({ Error: `node n${number} does not answer: connection reset` }),
+    JSON.stringify({ Error: `node n${number} does not answer: connection reset`, SilentNode: `n${number}` }),
   );
   await page.route("**/v1/orch/job-logs?*", (route) => route.fulfill({ body: `${lines.join("\n")}\n{}\n` }));
   await page.goto("logs/shop@default");
@@ -258,7 +258,9 @@ browse("pages say so if nodes do not answer", async (page) => {
   await page.goto(`allocations/${ID}`);
   await see(page, "CPU and memory are not known");
   assert.equal(await page.getByRole("figure").count(), 0);
-  await page.route("**/v1/client/fs/**", (route) => route.fulfill({ status: 404, body: "No path to node" }));
+  await page.route("**/v1/client/fs/**", (route) =>
+    route.fulfill({ status: 404, headers: { "X-Orch-Error": "no_path_to_node" }, body: "No path to node" }),
+  );
   await page.getByRole("link", { name: "Files" }).first().click();
   await see(page, "The node does not answer");
 });

@@ -64,6 +64,10 @@ browse("memory is raised from the page of a job that was killed for it", async (
     "the job has more memory",
     async () => (await api("/job/hungry")).TaskGroups[0].Tasks[0].Resources.MemoryMB === 48,
   );
+  await page.goto("jobs/hungry/definition?isEditing=true");
+  await page.getByText("The job differs from its text").waitFor();
+  await page.getByText("MemoryMB: 48 → 32").waitFor();
+  await inspect(page, "job-differs");
 });
 
 browse("a notifier is added, muted and deleted, and its URL is not shown", async (page) => {

@@ -116,7 +116,7 @@ browse("services show their instances, routes and certificates", async (page) =>
   await row(page, "broken").getByText("It has no certificate in PEM").waitFor();
 });
 
-browse("a variable is created, hides its values, and is not written over a newer one", async (page) => {
+browse("a variable is created, hides its values, and asks about a value that was changed meanwhile", async (page) => {
   const stored = async () => (await api("/var/apps/shop/db")).Items;
   await page.goto("variables");
   await follow(page, "Create a variable");
@@ -134,17 +134,26 @@ browse("a variable is created, hides its values, and is not written over a newer
   await follow(page, "Edit");
   await page.getByLabel("Value 1").fill("mine");
   await api("/var/apps/shop/db", { body: { Items: { password: "theirs", user: "ann" } } });
-  await press(page, "Save");
-  await confirm(page, "Save");
-  await page.getByText("The variable was changed meanwhile").waitFor();
   await press(page, "Show values");
-  await row(page, /password.*theirs.*mine/).waitFor();
+  await press(page, "Save");
+  const dialog = page.getByRole("dialog");
+  await dialog.getByRole("button", { name: "Save" }).click();
+  await dialog.getByRole("radio", { name: "Write mine: mine" }).waitFor();
   await inspect(page, "variable-conflict");
-  assert.deepEqual(await stored(), { password: "theirs", user: "ann" });
-  await press(page, "Write mine");
-  await page.getByRole("dialog").getByText("Removes user").waitFor();
+  await dialog.getByRole("radio", { name: "Keep the stored value: theirs" }).check();
   await confirm(page, "Save");
-  assert.deepEqual(await stored(), { password: "mine" });
+  assert.deepEqual(await stored(), { password: "theirs", user: "ann" });
+
+  await api("/var/apps/shop/db", { body: { Items: { ini: "a\r\nb\r\n" }, Readers: ["web"] } });
+  await follow(page, "Edit");
+  await page.getByLabel("Value 1").fill("a\nb\nc\n");
+  await api("/var/apps/shop/db", { method: "DELETE" });
+  await press(page, "Save");
+  await dialog.getByRole("button", { name: "Save" }).click();
+  await dialog.getByRole("checkbox", { name: "Create it again" }).check();
+  await confirm(page, "Save");
+  const { Items, Readers } = await api("/var/apps/shop/db");
+  assert.deepEqual([Items, Readers], [{ ini: "a\r\nb\r\nc\r\n" }, ["web"]]);
 
   await follow(page, "Variables");
   // Folders come with more than 20 variables.
@@ -231,7 +240,7 @@ browse("the queue shows what waits, and a parent's children are held and cancell
   await row(page, "render/dispatch-").waitFor({ state: "detached" });
 });
 
-browse("a volume is created, freed of its claim, and deleted", async (page) => {
+browse("a volume is created, freed of its claim, deleted, restored and erased", async (page) => {
   await page.goto("storage");
   await press(page, "Create a volume");
   await page.getByLabel("Name", { exact: true }).fill("notes");
@@ -260,10 +269,27 @@ browse("a volume is created, freed of its claim, and deleted", async (page) => {
   assert.deepEqual(await api("/volumes/claims"), []);
   await follow(page, "Volumes");
   await row(page, node.Name).getByRole("link", { name: "notes" }).click();
-  await press(page, "Delete");
+  const [{ ID }] = await api("/volumes?type=host");
+  writeFileSync(join((await api(`/volume/host/${ID}`)).HostPath, "note"), "kept");
+  const moveToTrash = async () => {
+    await press(page, "Delete");
+    await page.getByLabel("to confirm").fill("notes");
+    await confirm(page, "Delete");
+    assert.deepEqual(await api("/volumes?type=host"), []);
+    await follow(page, "Trash");
+  };
+  await moveToTrash();
+  await row(page, "notes").waitFor();
+  await inspect(page, "trash");
+  await press(page, "Restore notes");
+  await confirm(page, "Restore");
+  assert.equal(readFileSync(join((await api(`/volume/host/${ID}`)).HostPath, "note"), "utf8"), "kept");
+
+  await moveToTrash();
+  await press(page, "Erase notes");
   await page.getByLabel("to confirm").fill("notes");
-  await confirm(page, "Delete");
-  assert.deepEqual(await api("/volumes?type=host"), []);
+  await confirm(page, "Erase");
+  await page.getByText("Nothing in the trash").waitFor();
 });
 
 browse("a CSI volume shows why it is not attached", async (page) => {

@@ -243,7 +243,7 @@ browse("a job is edited with its variables, and a version that changed meanwhile
   await submit(source);
   await deployed("notes", 0);
   await page.goto("jobs/notes/definition");
-  await sees(page, 'word = "$${x}"');
+  assert.equal(await page.getByRole("textbox", { name: "word", exact: true }).inputValue(), "${x}");
   await press(page, "Edit");
   await page.getByRole("button", { name: "Plan" }).waitFor();
   assert.equal(
@@ -307,6 +307,8 @@ browse("an edit keeps the values that the job has from the environment", async (
   await confirm(page, "Run");
   const [task] = (await api("/job/ledger")).TaskGroups[0].Tasks;
   assert.deepEqual([task.Resources.MemoryMB, task.Env.TEXT], [24, "<prod>"]);
+  const { VariableFlags } = await api("/job/ledger/submission?version=1");
+  assert.deepEqual(VariableFlags, { db: "prod", zones: '["<", ">"]' });
   await api("/job/ledger?purge=true", { method: "DELETE" });
 });
 

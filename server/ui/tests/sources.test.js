@@ -33,7 +33,7 @@ browse("drift is shown, compared and undone", async (page) => {
   await inspect(page, "source-diff");
 
   await act(page, "Sync");
-  await page.getByText("The cluster is as in git").waitFor();
+  await page.getByText("The cluster is as in the applied commit").waitFor();
 });
 
 browse("a refused commit names its file, and a source is paused and resumed", async (page) => {
@@ -46,7 +46,9 @@ browse("a refused commit names its file, and a source is paused and resumed", as
     eventually(`the source is ${status}`, async () => (await api("/gitops/source/shop")).Status === status);
   await act(page, "Pause");
   await becomes("paused");
-  await act(page, "Resume");
+  await page.getByRole("button", { name: "Resume" }).click();
+  await page.getByRole("dialog").getByText("The newest commit cannot be compared").waitFor();
+  await page.getByRole("dialog").getByRole("button", { name: "Resume" }).click();
   await becomes("failed");
 });
 

@@ -143,6 +143,16 @@ const remembered = preference("namespace", "*");
 /** The namespace of lists; `*` for all. */
 export const namespace = () => param("namespace") || remembered.value;
 
+/** The namespaces in which the token has a right. */
+export const knownNamespaces = signal(/** @type {string[]} */ ([]));
+
+/** The namespace of a new object: that of the lists, or else one of the user's own. */
+export function ownNamespace() {
+  if (namespace() !== "*") return namespace();
+  const known = knownNamespaces.value;
+  return known.includes("default") ? "default" : (known[0] ?? "default");
+}
+
 /** @param {string} name */
 export function chooseNamespace(name) {
   remembered.value = name;

@@ -1,5 +1,6 @@
 // Requests to the agent.
 import { queryOf, region, settings } from "./address.js";
+import { recordAnswer, recordSilence } from "./contact.js";
 import { token } from "./session.js";
 
 /** @import {Params} from "./address.js" */
@@ -44,25 +45,75 @@ export const quote = (text) => JSON.stringify(text);
 export const apiUrl = (route, params = {}) =>
   `${settings.base}/v1${route}${queryOf({ region: region.value, ...params })}`;
 
+/** Time until the agent must begin its response. A write may wait for an election, a node or a git server. */
+const DEADLINES_MS = { GET: 15_000, PUT: 60_000, DELETE: 60_000 };
+
+/** @type {Map<string, string>} The `Idempotency-Key` of each write without an answer. Its repetition has the same. */
+const unanswered = new Map();
+
+/** Makes each further write a new one, also if it equals one that has got no answer. */
+export const forgetUnanswered = () => unanswered.clear();
+
+/**
+ * @typedef {object} RequestOptions
+ * @property {Params} [params]
+ * @property {AbortSignal} [signal]
+ * @property {string} [secret] In place of the present token.
+ * @property {number} [deadlineMs]
+ * @property {boolean} [isQuery] For a `PUT` that changes nothing.
+ */
+
 /**
  * Sends a request to a route below `/v1`. Throws an `ApiError` unless it succeeds.
  * @template {Route<M>} R
  * @template {Method} [M="GET"]
  * @param {R} route
- * @param {{method?: M, params?: Params, body?: Body<R>, signal?: AbortSignal, secret?: string}} [options]
+ * @param {RequestOptions & {method?: M, body?: Body<R>}} [options]
  * @returns {Promise<JsonResponse<Answer<R, M>>>}
  */
-export async function request(route, { method, params, body, signal, secret = token.peek() } = {}) {
+export async function request(route, { method, params, body, signal, secret = token.peek(), ...options } = {}) {
+  const url = apiUrl(route, params);
   const headers = new Headers(secret ? { "X-Nomad-Token": secret } : {});
   const text = body === undefined ? null : JSON.stringify(body);
-  const response = await fetch(apiUrl(route, params), { method, headers, body: text, signal, cache: "no-store" }).catch(
-    (error) => {
-      throw signal?.aborted ? error : new ApiError(0, "The agent does not answer");
-    },
-  );
+  const write = method && method !== "GET" && !options.isQuery ? `${method} ${url} ${text}` : "";
+  if (write) {
+    const key = unanswered.get(write) ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
+    unanswered.set(write, key);
+    headers.set("Idempotency-Key", key);
+  }
+  const deadlineMs = options.deadlineMs ?? DEADLINES_MS[method ?? "GET"];
+  const response = await fetchWithin(deadlineMs, url, { method, headers, body: text, signal, cache: "no-store" });
+  if (!response) {
+    const outcome = write ? ". It may have made the change, and does not make it twice if you try again here" : "";
+    throw new ApiError(0, `The agent does not answer${outcome}`);
+  }
+  // A proxy answers with such a status if it has lost the agent's response.
+  if (response.status < 500) unanswered.delete(write);
   if (response.ok) return response;
   const message = (await response.text()).trim() || `Status ${response.status}`;
   throw new ApiError(response.status, message, response.headers.get("X-Orch-Error") ?? "");
+}
+
+/**
+ * `null` if no response begins in time. The body has no deadline, because it may be a stream.
+ * @type {(deadlineMs: number, url: string, init: RequestInit) => Promise<Response | null>}
+ */
+async function fetchWithin(deadlineMs, url, init) {
+  const sentAt = Date.now();
+  const late = new AbortController();
+  const timer = setTimeout(() => late.abort(), deadlineMs);
+  try {
+    const signal = AbortSignal.any(init.signal ? [init.signal, late.signal] : [late.signal]);
+    const response = await fetch(url, { ...init, signal });
+    recordAnswer();
+    return response;
+  } catch (error) {
+    if (init.signal?.aborted) throw error;
+    recordSilence(sentAt);
+    return null;
+  } finally {
+    clearTimeout(timer);
+  }
 }
 
 /**
@@ -86,6 +137,15 @@ export const get = (route, params) => request(route, { params }).then(json);
  * @param {Params} [params]
  */
 export const put = (route, body, params) => request(route, { method: "PUT", body, params }).then(json);
+
+/**
+ * A `PUT` that changes nothing, such as a plan.
+ * @template {Route<"PUT">} R
+ * @param {R} route
+ * @param {Body<R>} [body]
+ * @param {Params} [params]
+ */
+export const query = (route, body, params) => request(route, { method: "PUT", body, params, isQuery: true }).then(json);
 
 /**
  * @template {Route<"DELETE">} R

@@ -8,6 +8,7 @@ import {
   chooseNamespace,
   chooseRegion,
   externalLink,
+  knownNamespaces,
   link,
   namespace,
   preference,
@@ -15,6 +16,7 @@ import {
   settings,
 } from "./address.js";
 import { needsServer, path } from "./api.js";
+import { answeredAt, isSilent, staleReads } from "./contact.js";
 import { duration } from "./format.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
 import { hasLeader, isCutOff, useRead } from "./read.js";
@@ -94,7 +96,8 @@ function RegionChoice() {
 
 function NamespaceChoice() {
   const read = useRead(afterToken("/namespaces"), { watch: ["Namespace"] });
-  const names = new Set(["*", ...(read.data ?? []).map((it) => it.Name), namespace()]);
+  useEffect(() => void (knownNamespaces.value = (read.data ?? []).map((it) => it.Name)), [read.data]);
+  const names = new Set(["*", ...knownNamespaces.value, namespace()]);
   return (
     <select aria-label="Namespace" value={namespace()} onChange={(event) => chooseNamespace(event.currentTarget.value)}>
       {[...names].map((name) => (
@@ -122,6 +125,18 @@ function Account() {
   );
 }
 
+const isOffline = () => lostAt.value > 0 || isSilent.value;
+
+/** @param {number} since */
+const ageOf = (since) => duration(Math.max(now.value - since, 0));
+
+/** One word for the age of the page's data. */
+function Freshness() {
+  if (isOffline()) return <State of="offline" tone="warn" />;
+  if (isCutOff.value || !hasLeader.value || staleReads.value.length) return <State of="not current" tone="warn" />;
+  return <State of="live" tone="good" />;
+}
+
 function Outage() {
   // Polled, because a cluster without a leader sends no events.
   const { error } = useRead(afterToken(path("/namespace/{namespace}", "default")), { every: 5000 });
@@ -141,11 +156,10 @@ function Outage() {
       </Notice>
     );
   }
-  if (lostAt.value) {
-    const age = duration(Math.max(now.value - lostAt.value, 0));
+  if (isOffline()) {
     return (
       <Notice tone="warn" title="No connection to the agent">
-        <p>What you see is {age} old. The page keeps trying.</p>
+        <p>What you see is {ageOf(Math.min(answeredAt.value, lostAt.value || Infinity))} old. The page keeps trying.</p>
       </Notice>
     );
   }
@@ -154,9 +168,18 @@ function Outage() {
       Servers
     </a>
   );
-  return hasLeader.value ? null : (
-    <Notice tone="bad" title="The cluster has no leader" actions={servers}>
-      <p>Tasks keep running, but nothing can be changed, and what you see may be old.</p>
+  if (!hasLeader.value) {
+    return (
+      <Notice tone="bad" title="The cluster has no leader" actions={servers}>
+        <p>Tasks keep running, but nothing can be changed, and what you see may be old.</p>
+      </Notice>
+    );
+  }
+  const [oldest] = staleReads.value.toSorted((a, b) => a.since - b.since);
+  if (!oldest) return null;
+  return (
+    <Notice tone="warn" title={`A part of this page is ${ageOf(oldest.since)} old`}>
+      <p>{oldest.error.message}</p>
     </Notice>
   );
 }
@@ -214,7 +237,7 @@ export function Frame({ children }) {
       <aside class={`side ${isMenuOpen ? "open" : ""}`}>
         <Navigation />
         <div class="side-foot">
-          <State of={lostAt.value ? "offline" : "live"} tone={lostAt.value ? "warn" : "good"} />
+          <Freshness />
           <a href={link(["settings", "user-settings"])}>Settings</a>
           <button type="button" onClick={showKeys}>
             Shortcuts

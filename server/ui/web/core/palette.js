@@ -2,8 +2,8 @@
 import { useEffect, useLayoutEffect, useState } from "../lib/core.js";
 import { Icon } from "../parts/basics.js";
 import { Modal } from "../parts/dialog.js";
-import { allocationLink, jobLink, link, logsLink, namespace, navigate, nodeLink, settings } from "./address.js";
-import { get, put, quote } from "./api.js";
+import { allocationLink, jobLink, link, logsLink, navigate, nodeLink, ownNamespace, settings } from "./address.js";
+import { get, query, quote } from "./api.js";
 import { short } from "./format.js";
 import { theme } from "./frame.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
@@ -43,7 +43,7 @@ const KINDS = {
 
 /** @type {(Text: string, Context: string) => Promise<Record<string, FuzzyMatch[] | undefined>>} */
 const fuzzy = async (Text, Context) =>
-  (await put("/search/fuzzy", { Text, Context }, { namespace: "*", stale: true })).Matches ?? {};
+  (await query("/search/fuzzy", { Text, Context }, { namespace: "*", stale: true })).Matches ?? {};
 
 /** @type {(text: string) => Promise<Entry[]>} */
 async function byName(text) {
@@ -79,7 +79,7 @@ async function byVerb(text) {
   const action = verb.toLowerCase();
   const jobs = ((await fuzzy(name, "jobs")).jobs ?? []).slice(0, MAX_OF_KIND).map(jobOf);
   // Nodes may have kept the log of a job that the servers have collected.
-  if (!jobs.length && action.startsWith("log")) jobs.push({ ID: name, Namespace: namespace().replace("*", "default") });
+  if (!jobs.length && action.startsWith("log")) jobs.push({ ID: name, Namespace: ownNamespace() });
   if (action !== "restart" && action !== "stop")
     return jobs.map((job) => opens(`Log of ${job.ID}`, `In ${job.Namespace}`, "jobs", logsLink(job)));
   return (settings.readOnly ? [] : jobs).map((job) => ({

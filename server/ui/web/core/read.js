@@ -1,6 +1,7 @@
 // Data that stays current: read once, and again after each change that concerns it.
 import { signal, useLayoutEffect, useState } from "../lib/core.js";
 import { ApiError, apiUrl, needsServer, request } from "./api.js";
+import { Staleness } from "./contact.js";
 import { listeners, token } from "./session.js";
 
 /** @import {Answer, Event, Route} from "./api_types.js" */
@@ -28,6 +29,7 @@ export const hasLeader = signal(true);
 /** Whether the agent is a client that has no server, and answers only about its own node. */
 export const isCutOff = signal(false);
 
+const RETRY_MS = 5000;
 const CACHED_ANSWERS = 40;
 /** @type {Map<string, {data: unknown, headers: Headers}>} Shown at once when a page is opened again. */
 const cache = new Map();
@@ -59,14 +61,26 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
     let [isReading, isOutdated, isRefused] = [false, false, false];
     /** @type {string | undefined} */
     let lastContent;
+    /** When the last answer arrived; 0 without one. */
+    let loadedAt = 0;
+    let retry = 0;
+    const staleness = new Staleness();
     const reload = async () => {
       isOutdated = true;
       if (isReading || document.hidden) return;
       isReading = true;
       while (isOutdated && !ended.signal.aborted) {
         isOutdated = false;
+        const sentAt = Date.now();
         const { content, ...answer } = await read(route, params, ended.signal);
         if (ended.signal.aborted) return;
+        const outage = answer.error && (answer.error.status === 0 || answer.error.status >= 500) && answer.error;
+        if (!outage) loadedAt = answer.error ? 0 : Date.now();
+        // Data with events was current until an event, or a gap, asked for this read.
+        if (outage && loadedAt) staleness.begin(every ? loadedAt : sentAt, outage);
+        else staleness.end();
+        clearTimeout(retry);
+        if (outage && !every && (loadedAt || outage.status === 0)) retry = window.setTimeout(reload, RETRY_MS);
         // An equal answer is not rendered again, unless it is polled: charts add a point for each.
         if (content && content === lastContent && !every) continue;
         lastContent = content;
@@ -74,9 +88,8 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
         cache.delete(url);
         if (answer.headers) cache.set(url, { data: answer.data, headers: answer.headers });
         if (cache.size > CACHED_ANSWERS) cache.delete(cache.keys().next().value ?? "");
-        const isOutage = answer.error && (answer.error.status === 0 || answer.error.status >= 500);
         setState((last) => ({
-          ...(isOutage && last.url === url && last.secret === secret ? last : {}),
+          ...(outage && last.url === url && last.secret === secret ? last : {}),
           ...answer,
           url,
           secret,
@@ -99,6 +112,8 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
       ended.abort();
       listeners.delete(listener);
       clearInterval(timer);
+      clearTimeout(retry);
+      staleness.end();
     };
   }, [url, secret, watch.join("\n"), every]);
 

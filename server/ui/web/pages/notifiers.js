@@ -4,7 +4,7 @@ import { path, put, remove } from "../core/api.js";
 import { useRead } from "../core/read.js";
 import { Action, Command, Empty, loaded, Page, State, Time } from "../parts/basics.js";
 import { ask } from "../parts/dialog.js";
-import { entered, Field } from "../parts/form.js";
+import { entered, Field, NamespaceField } from "../parts/form.js";
 import { Table } from "../parts/list.js";
 
 /** @import {Notifier, NotifierFormat} from "../core/api_types.js" */
@@ -12,7 +12,15 @@ import { Table } from "../parts/list.js";
 /** Notifiers have no events. */
 const EVERY_MS = 5000;
 
-const FORMATS = [["", "By the URL"], ["slack"], ["discord"], ["ntfy"], ["alertmanager"], ["json"]];
+const FORMATS = [
+  ["", "By the URL"],
+  ["slack"],
+  ["discord"],
+  ["ntfy"],
+  ["alertmanager"],
+  ["json"],
+  ["heartbeat", "heartbeat: calls a dead man's switch"],
+];
 const MUTES = [
   ["1h", "1 hour"],
   ["8h", "8 hours"],
@@ -27,7 +35,7 @@ const add = (reload) =>
     body: (
       <>
         <p>It sends a message when something has needed you for a minute, and another when that ends.</p>
-        <Field label="Name" name="name" required pattern="\w[\w\-]*" hint="A notifier of the same name is replaced." />
+        <Field label="Name" name="name" required pattern="\w[\w\-]*" />
         <Field
           label="URL"
           name="url"
@@ -35,16 +43,18 @@ const add = (reload) =>
           required
           hint="A webhook of Slack or Discord, a topic of ntfy, or an Alertmanager. It is never shown again."
         />
-        <Field label="Format" name="format" options={FORMATS} />
+        <div class="field-pair">
+          <Field label="Format" name="format" options={FORMATS} />
+          <NamespaceField />
+        </div>
       </>
     ),
     action: "Add",
     run: async (form) => {
       const Format = /** @type {NotifierFormat} */ (entered(form, "format")) || null;
       const body = { URL: entered(form, "url"), Format, Link: location.origin + ROOT.replace(/\/ui\/$/, "") };
-      await put(path("/orch/notifier/{name}", entered(form, "name")), body, {
-        namespace: namespace() === "*" ? "default" : namespace(),
-      });
+      const params = { namespace: entered(form, "namespace"), create: true };
+      await put(path("/orch/notifier/{name}", entered(form, "name")), body, params);
       reload();
     },
   });
@@ -145,7 +155,8 @@ const columnsWith = (reload) => [
 ];
 
 const NoNotifiers = () => (
-  <Empty title="No notifiers: failures send no message">
+  <Empty title="No notifiers that your token may see">
+    <p>A notifier of the whole cluster is shown only to management tokens.</p>
     <p>
       A notifier sends what the overview lists under "What needs you" to Slack, Discord, ntfy, Alertmanager or any
       webhook.

@@ -15,6 +15,9 @@ import { serversOf, useServerHealth } from "./cluster/server_health.js";
 /** @import {AgentMember, AutopilotHealth, HeldNode, ServerHealth} from "../core/api_types.js" */
 /** @import {Column} from "../parts/list.js" */
 
+/** The server writes the whole backup before it sends the first byte. */
+const BACKUP_DEADLINE_MS = 600_000;
+
 /** @typedef {AgentMember & {address: string, isLeader: boolean, health?: ServerHealth, lag: number}} Server */
 
 /** Nothing about servers is in the event stream. */
@@ -55,8 +58,10 @@ const transfer = ({ Name, health }) =>
     title: `Make ${Name} the leader?`,
     body: <p>Changes wait for a moment while the servers elect it. Tasks keep running.</p>,
     action: "Transfer leadership",
-    run: () =>
-      put("/operator/raft/transfer-leadership", undefined, { id: health?.ID }).then(() => "Leadership transferred"),
+    run: async () => {
+      await put("/operator/raft/transfer-leadership", undefined, { id: health?.ID });
+      return `${Name} is the leader`;
+    },
   });
 
 /** @param {Server} it */
@@ -73,14 +78,22 @@ const backUp = () =>
   ask({
     title: "Download a backup?",
     body: (
-      <p>
-        It holds the whole state of the cluster, so keep it as you keep a secret.{" "}
-        <code>orch operator snapshot restore</code> reads it.
-      </p>
+      <>
+        <p>
+          It holds the whole state of the cluster, so keep it as you keep a secret.{" "}
+          <code>orch operator snapshot restore</code> reads it.
+        </p>
+        <p>
+          If all servers are lost, its variables and tokens can be restored only with a recovery key. Create one once,
+          with <code>orch operator keyring recovery-key</code>.
+        </p>
+      </>
     ),
     action: "Download",
     run: async () => {
-      const href = URL.createObjectURL(await (await request("/operator/snapshot")).blob());
+      const href = URL.createObjectURL(
+        await (await request("/operator/snapshot", { deadlineMs: BACKUP_DEADLINE_MS })).blob(),
+      );
       const download = `orch-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.snap`;
       Object.assign(document.createElement("a"), { href, download }).click();
       // The browser reads the blob after the click has returned.

@@ -1,14 +1,16 @@
 // Host volumes, and the claims of groups on them.
 import { allocationLink, link, namespace, navigate, nodeLink, splitNamespace } from "../core/address.js";
-import { path, put, quote, remove } from "../core/api.js";
+import { get, path, put, quote, remove } from "../core/api.js";
 import { bytes } from "../core/format.js";
 import { useRead } from "../core/read.js";
 import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../parts/basics.js";
 import { byId, jobAnchor, namespaceTag, tags } from "../parts/cells.js";
 import { ask } from "../parts/dialog.js";
-import { entered, Field } from "../parts/form.js";
+import { entered, Field, NamespaceField } from "../parts/form.js";
 import { List, Table, wordsIn } from "../parts/list.js";
 import { CsiVolumeList, CsiVolumePage, PluginList, USERS } from "./storage/csi.js";
+import { openWritten, volumeLink } from "./storage/host.js";
+import { Trash } from "./storage/trash.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Link} from "../parts/basics.js" */
@@ -21,8 +23,6 @@ const ACCESS_MODES = [
   ["single-node-reader-only", "Readers only"],
 ];
 
-/** @type {(ID: string, Namespace: string) => string} */
-const volumeLink = (ID, Namespace) => link(["storage", "volumes", "dynamic", `${ID}@${Namespace}`]);
 /** @param {HostVolumeStub} it */
 const capacity = (it) => (it.CapacityBytes ? bytes(it.CapacityBytes) : "not limited");
 
@@ -37,8 +37,6 @@ function useNodeNames() {
 }
 
 function VolumeFields() {
-  const { data = [] } = useRead("/namespaces");
-  const namespaces = new Set([namespace() === "*" ? "default" : namespace(), ...data.map((it) => it.Name)]);
   const nodes = useNodeNames()
     .nodes.map((it) => [it.ID, it.Name])
     .sort((a, b) => a[1].localeCompare(b[1]));
@@ -47,7 +45,7 @@ function VolumeFields() {
       <p>Makes a directory on one node. Groups that ask for it by its name run only there.</p>
       <Field label="Name" name="name" required />
       <div class="field-pair">
-        <Field label="Namespace" name="namespace" options={[...namespaces].map((name) => [name])} />
+        <NamespaceField />
         <Field label="Node" name="node" options={[["", "Any"], ...nodes]} />
       </div>
       <Field label="Access" name="mode" options={ACCESS_MODES} />
@@ -58,11 +56,24 @@ function VolumeFields() {
         min="0"
         hint="Default: the agent's user. Tasks of the driver exec run as 65534."
       />
+      <label class="choice">
+        <input type="checkbox" name="namesake" />
+        Also if another node has a volume of this name
+      </label>
     </>
   );
 }
 
-const create = () =>
+/** @type {(name: string, namespace: string) => Promise<void>} A job could start on either of two volumes with one name. */
+async function refuseNamesake(name, namespace) {
+  const found = await get("/volumes", { type: "host", namespace, filter: `Name == ${quote(name)}` });
+  if (found.length)
+    throw new Error(`The volume ${name} exists already. A second one is empty, and a job may start on either`);
+}
+
+function create() {
+  /** Names that were free. After a lost answer, the first attempt has taken the name. */
+  const checked = new Set();
   ask({
     title: "Create a volume",
     body: <VolumeFields />,
@@ -80,10 +91,13 @@ const create = () =>
         RequestedCapabilities,
         Parameters: uid ? { uid } : {},
       };
-      const answer = await put("/volume/host/create", { Volume: wanted }, { namespace: Namespace });
-      navigate(volumeLink(answer.Volume.ID, Namespace));
+      const attempt = JSON.stringify(wanted);
+      if (!form.has("namesake") && !checked.has(attempt)) await refuseNamesake(Name, Namespace);
+      checked.add(attempt);
+      openWritten(await put("/volume/host/create", { Volume: wanted }, { namespace: Namespace }));
     },
   });
+}
 
 /** @param {HostVolume} volume */
 const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
@@ -97,17 +111,20 @@ const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
           title: `Delete ${Name}?`,
           body: (
             <p>
-              {PluginID ? "Deletes all data in" : "The cluster forgets the volume. The data stays in"}{" "}
-              <code>{HostPath}</code>.
+              {PluginID ? "Removes" : "The cluster forgets the volume. The data stays in"} <code>{HostPath}</code>.
+              {PluginID === "mkdir" &&
+                " Its node keeps the data in the trash for a while, unless that is switched off."}
+              {PluginID && PluginID !== "mkdir" && " Its plugin deletes the data."}
             </p>
           ),
           action: "Delete",
           danger: true,
           typeName: Name,
           run: async () => {
-            await remove(path("/volume/host/{volume_id}", ID), { namespace: Namespace });
+            const { Data } = await remove(path("/volume/host/{volume_id}", ID), { namespace: Namespace });
             navigate(link(["storage"]));
-            return `Deleted ${Name}`;
+            if (Data?.Trashed) return `Deleted ${Name}. Its data is in the trash`;
+            return Data?.KeptPath ? `Deleted ${Name}. Its data stays` : `Deleted ${Name}`;
           },
         },
   );
@@ -305,6 +322,7 @@ const ClaimList = () => (
 /** @type {Map<string, () => Children>} */
 const LISTS = new Map([
   ["claims", ClaimList],
+  ["trash", Trash],
   ["volumes/csi", CsiVolumeList],
   ["plugins", PluginList],
 ]);
@@ -318,6 +336,7 @@ export default function Volumes({ rest }) {
   const tabs = [
     ["Host volumes", link(["storage"])],
     ["Claims", link(["storage", "claims"])],
+    ["Trash", link(["storage", "trash"])],
     ["CSI volumes", link(["storage", "volumes", "csi"])],
     ["Plugins", link(["storage", "plugins"])],
   ];

@@ -1,6 +1,7 @@
 // The components that all pages share.
 import { address, asset, link, settings } from "../core/address.js";
 import { codeOf } from "../core/api.js";
+import { hasDrafts } from "../core/drafts.js";
 import { duration, millis, short, withShortIds } from "../core/format.js";
 import { isTokenKnown, token } from "../core/session.js";
 import { signal, useEffect, useId, useState } from "../lib/core.js";
@@ -285,8 +286,8 @@ export const Empty = ({ title, children }) => (
   </div>
 );
 
-/** @param {{error: unknown, what?: string}} props `what` is the thing that could not be read. */
-export function Failure({ error, what }) {
+/** @param {{error: unknown, what?: string, isInDialog?: boolean}} props `what` is the thing that could not be read. */
+export function Failure({ error, what, isInDialog }) {
   const { status, message } = /** @type {{status?: number, message: string}} */ (error);
   const code = codeOf(error);
   if (code === "no_server") return <Empty title={`Only a server knows ${what ?? "this"}`} />;
@@ -314,11 +315,17 @@ export function Failure({ error, what }) {
     token.value && code === "permission_denied"
       ? `Your token may not ${what ? `read ${what}` : "do this"}`
       : "This needs a valid token";
-  const signIn = (
-    <a class="button" href={link(["settings", "tokens"], { back: location.pathname + location.search })}>
-      Sign in
-    </a>
-  );
+  // A login at a provider leaves the page, and would lose its edits. All tabs get the token of the new one.
+  const signIn =
+    isInDialog || hasDrafts() ? (
+      <a class="button" href={link(["settings", "tokens"])} target="_blank">
+        Sign in, in a new tab
+      </a>
+    ) : (
+      <a class="button" href={link(["settings", "tokens"], { back: location.pathname + location.search })}>
+        Sign in
+      </a>
+    );
   return (
     <div role="alert">
       <Notice tone="warn" title={title} actions={signIn}>

@@ -1,5 +1,7 @@
 // Dialogs before a change, and notes after it.
 import { address } from "../core/address.js";
+import { forgetUnanswered } from "../core/api.js";
+import { token } from "../core/session.js";
 import { signal, useLayoutEffect, useRef, useState } from "../lib/core.js";
 import { Failure } from "./basics.js";
 
@@ -21,6 +23,7 @@ const NOTE_MS = 6000;
 
 /** @param {Question} asked */
 export function ask(asked) {
+  forgetUnanswered();
   question.value = asked;
 }
 
@@ -33,6 +36,9 @@ export function note(text) {
 
 /** Whether the user has just changed something. */
 export const hasNotes = () => notes.value.length > 0;
+
+// A dialog may show or hold a secret.
+token.subscribe((secret) => secret || (question.value = null));
 
 let page = "";
 address.subscribe(() => {
@@ -58,6 +64,17 @@ export function Modal({ label, kind, onClose, children }) {
     <dialog ref={element} class={kind} aria-label={label} onClose={onClose}>
       {children}
     </dialog>
+  );
+}
+
+/** @param {{error: unknown}} props A long dialog scrolls, so that each new error is in view. */
+function Refusal({ error }) {
+  const element = useRef(/** @type {HTMLDivElement | null} */ (null));
+  useLayoutEffect(() => void element.current?.scrollIntoView({ block: "nearest" }), [error]);
+  return (
+    <div ref={element}>
+      <Failure error={error} isInDialog />
+    </div>
   );
 }
 
@@ -97,7 +114,7 @@ function Dialog({ asked }) {
             <input autocomplete="off" onInput={(event) => setTyped(event.currentTarget.value)} />
           </label>
         )}
-        {error && <Failure error={error} />}
+        {!!error && <Refusal error={error} />}
         <div class="row end choices">
           <button type="button" class="button" autofocus onClick={close}>
             {asked.action ? "Cancel" : "Close"}

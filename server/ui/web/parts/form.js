@@ -1,5 +1,6 @@
 // The fields of forms.
-import { useId } from "../lib/core.js";
+import { knownNamespaces, ownNamespace } from "../core/address.js";
+import { useId, useState } from "../lib/core.js";
 
 /**
  * A labelled control: a `select` of `options`, a `textarea` if it has `rows`, else an `input`.
@@ -30,3 +31,18 @@ export const submitted = (use) => (event) => {
   event.preventDefault();
   use(new FormData(/** @type {HTMLFormElement} */ (event.target)));
 };
+
+/** The field `namespace` of a new object. */
+export function NamespaceField() {
+  const [chosen, setChosen] = useState("");
+  const options = [...new Set([ownNamespace(), ...knownNamespaces.value])].sort().map((name) => [name]);
+  return (
+    <Field
+      label="Namespace"
+      name="namespace"
+      options={options}
+      value={chosen || ownNamespace()}
+      onChange={(event) => setChosen(event.currentTarget.value)}
+    />
+  );
+}

@@ -2,11 +2,14 @@
 import { link, navigate, param, settings } from "../../core/address.js";
 import { useAnswer } from "../../core/answer.js";
 import { get, remove } from "../../core/api.js";
+import { useDraft } from "../../core/drafts.js";
 import { mebibytes, megahertz, short } from "../../core/format.js";
+import { withValue } from "../../core/merge.js";
 import { useRead } from "../../core/read.js";
 import { token } from "../../core/session.js";
 import { Action, Command, Copy, Empty, loaded, Page } from "../../parts/basics.js";
 import { ask } from "../../parts/dialog.js";
+import { askToSave, Changes } from "../../parts/edit.js";
 import { submitted } from "../../parts/form.js";
 import { List, wordsIn } from "../../parts/list.js";
 import { share } from "../node/room.js";
@@ -17,6 +20,8 @@ import { KINDS } from "./kinds.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Link} from "../../parts/basics.js" */
 /** @import {AclToken, QuotaSpec} from "../../core/api_types.js" */
+/** @import {Values} from "../../core/merge.js" */
+/** @import {Editable} from "../../parts/edit.js" */
 /** @import {Kind, Named} from "./kinds.js" */
 
 /** @typedef {{part: string, kind: Kind<Named>}} KindProps */
@@ -42,33 +47,54 @@ const showSecret = ({ SecretID }) =>
 
 /** @param {KindProps & {item?: Named}} props */
 function Form({ part, kind, item }) {
-  const submit = submitted((form) =>
-    ask({
-      title: `${item ? "Save" : "Create"} the ${kind.noun}${form.get("name") && ` ${form.get("name")}`}?`,
-      body: <p>{kind.afterChange}</p>,
-      action: item ? "Save" : "Create",
-      run: async () => {
-        // These routes have no check-and-set, and an old form could bring back a revoked right.
-        const stored = item && (await get(kind.route(kind.id(item))));
-        if (JSON.stringify(stored) !== JSON.stringify(item))
-          throw new Error(`The ${kind.noun} has changed meanwhile: reload the page, and edit it again`);
-        const created = await kind.save(form, item);
-        navigate(listLink(part));
-        if (created) showSecret(created);
-        return `${item ? "Saved" : "Created"} the ${kind.noun}`;
-      },
-    }),
-  );
+  const draftName = `${part} ${item ? kind.id(item) : ""}`;
+  const [draft, setDraft] = /** @type {typeof useDraft<{base: Values, values: Values}>} */ (useDraft)(draftName);
+  const { base, values } = draft ?? { base: kind.valuesOf(item), values: kind.valuesOf(item) };
+  const name = values.get("Name")?.trim() ?? "";
+  const action = item ? "Save" : "Create";
+
+  const save = () => {
+    /** @type {AclToken | void} */
+    let created;
+    /** @type {Editable<Named>} */
+    const editable = {
+      name: `The ${kind.noun} ${name}`.trim(),
+      read: () => get(kind.route(item ? kind.id(item) : name)),
+      valuesOf: kind.valuesOf,
+      write: async (merged, over) => (created = await kind.write(merged, over)),
+      canReturn: kind.isNamed,
+    };
+    const done = () => {
+      setDraft(undefined);
+      navigate(listLink(part));
+      if (created) showSecret(created);
+      return `${item ? "Saved" : "Created"} the ${kind.noun}`;
+    };
+    const body = (
+      <>
+        {item && <Changes base={base} mine={values} />}
+        <p>{kind.afterChange}</p>
+      </>
+    );
+    askToSave(
+      { title: `${action} the ${kind.noun}${name && ` ${name}`}?`, body, action },
+      { editable: () => editable, base: item && base, mine: () => values, done },
+    );
+  };
   return (
-    <form class="form card padded" onSubmit={submit}>
+    <form class="form card padded" onSubmit={submitted(save)}>
       <fieldset class="stack" disabled={settings.readOnly}>
-        <kind.Fields item={item} />
+        <kind.Fields
+          values={values}
+          set={(key, value) => setDraft({ base, values: withValue(values, key, value) })}
+          isNew={!item}
+        />
         {!settings.readOnly && (
           <div class="row end">
-            <a class="button" href={listLink(part)}>
+            <a class="button" href={listLink(part)} onClick={() => setDraft(undefined)}>
               Cancel
             </a>
-            <button class="button primary">{item ? "Save" : "Create"}</button>
+            <button class="button primary">{action}</button>
           </div>
         )}
       </fieldset>

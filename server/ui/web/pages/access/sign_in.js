@@ -1,5 +1,5 @@
 // Signing in with a token, a JWT or OpenID Connect, and what the token permits.
-import { externalLink, navigate, param, region, ROOT, setParams } from "../../core/address.js";
+import { chooseNamespace, externalLink, navigate, param, region, ROOT, setParams } from "../../core/address.js";
 import { useAnswer } from "../../core/answer.js";
 import { json, needsServer, request } from "../../core/api.js";
 import { millis } from "../../core/format.js";
@@ -39,6 +39,12 @@ function enter(secret, remember, back) {
   // Parsing resolves `..`, which could lead out of the UI.
   const to = back.startsWith(ROOT) && new URL(back, location.origin);
   if (to && to.pathname.startsWith(ROOT)) navigate(to.pathname + to.search);
+}
+
+function leave() {
+  // The next user may have no right in this namespace.
+  chooseNamespace("*");
+  setToken("");
 }
 
 /** @type {(AuthMethodName: string, remember: boolean) => Promise<void>} */
@@ -197,7 +203,7 @@ export default function SignIn() {
   const rights = useRead("/orch/acl/permissions", { every: 30_000 });
   const own = useRead(token.value ? "/acl/token/self" : null, { every: 30_000 });
   const signOut = token.value && (
-    <button type="button" class="button" onClick={() => setToken("")}>
+    <button type="button" class="button" onClick={leave}>
       Sign out
     </button>
   );

@@ -5,12 +5,14 @@ import { count, short } from "../../core/format.js";
 import { signal, useEffect, useState } from "../../lib/core.js";
 import { Bar, Command, Failure, Notice } from "../../parts/basics.js";
 import { ask } from "../../parts/dialog.js";
+import { askToSave } from "../../parts/edit.js";
 import { OwnedByGit } from "../sources/parts.js";
-import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
+import { byName, exactJob, getJob, planJob, putJob, route, sourceOf } from "./api.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
 /** @import {AllocListStub, Body, Deployment, FilledPath, Job, JobPlanResponse,  TaskGroup} from "../../core/api_types.js" */
+/** @import {Editable} from "../../parts/edit.js" */
 /** @import {Question} from "../../parts/dialog.js" */
 
 const MAX_READ = 500;
@@ -151,7 +153,7 @@ async function restartAllocation(job, id) {
   await put(path("/client/allocation/{alloc_id}/restart", id), {}, params);
   let [index, hasSettled] = ["", false];
   for (const deadline = Date.now() + RESTART_TIMEOUT_MS; Date.now() < deadline;) {
-    const response = await request(own, { params: { ...params, index, wait: "10s" } });
+    const response = await request(own, { params: { ...params, index, wait: "5s" } });
     const { ClientStatus, TaskStates } = await json(response);
     if (/failed|complete|lost/.test(ClientStatus))
       throw new Error(`${before.Name} (${short(id)}) is ${ClientStatus} after its restart`);
@@ -243,7 +245,7 @@ function useUnplaced(job, group, more) {
     const show = (/** @type {JobPlanResponse} */ plan) =>
       isWanted && setUnplaced((plan.FailedTGAllocs?.[group]?.CoalescedFailures ?? -1) + 1);
     // A token that may scale need not have the right to plan.
-    setTimeout(() => isWanted && putJob(job, "/plan", { Job }).then(show, () => {}), PLAN_DELAY_MS);
+    setTimeout(() => isWanted && planJob(job, Job, false).then(show, () => {}), PLAN_DELAY_MS);
     setUnplaced(0);
     return () => void (isWanted = false);
   }, [more]);
@@ -271,25 +273,43 @@ function Count({ job, group: { Name, Count, Scaling } }) {
 }
 
 /** @type {(job: Job, group: TaskGroup) => void} */
-export const scale = (job, group) =>
-  ask({
-    title: `Scale ${group.Name}`,
-    body: (
-      <>
-        <Count job={job} group={group} />
-        {!group.Scaling?.Enabled && <OwnedByGit job={job} />}
-      </>
-    ),
-    action: "Scale",
-    run: async (form) => {
-      await putJob(job, "/scale", {
-        Count: Number(form.get("count")),
-        Target: { Group: group.Name },
-        Message: "Scaled in the web UI",
-      });
-      return `Scaling to ${form.get("count")} requested`;
+export function scale(job, group) {
+  const { Name } = group;
+  const groupOf = (/** @type {Job} */ stored) => stored.TaskGroups.find((it) => it.Name === Name);
+  const valuesOf = (/** @type {Job} */ stored) => new Map([["Count", String(groupOf(stored)?.Count)]]);
+  let latest = group.Count;
+  /** @type {Editable<Job>} */
+  const editable = {
+    name: `The count of ${Name}`,
+    read: async () => {
+      const stored = await getJob(job, "");
+      latest = groupOf(stored)?.Count ?? latest;
+      return groupOf(stored) && stored;
     },
-  });
+    valuesOf,
+    write: async (values, over) => {
+      const Count = Number(values.get("Count"));
+      const unchanged = { EnforceIndex: true, JobModifyIndex: over?.JobModifyIndex };
+      await putJob(job, "/scale", { Count, Target: { Group: Name }, Message: "Scaled in the web UI", ...unchanged });
+      latest = Count;
+    },
+  };
+  const body = (
+    <>
+      <Count job={job} group={group} />
+      {!group.Scaling?.Enabled && <OwnedByGit job={job} />}
+    </>
+  );
+  askToSave(
+    { title: `Scale ${Name}`, body, action: "Scale" },
+    {
+      editable: () => editable,
+      base: valuesOf(job),
+      mine: (form) => new Map([["Count", String(Number(form.get("count")))]]),
+      done: () => `The count of ${Name} is ${latest}`,
+    },
+  );
+}
 
 /** @param {Job} job */
 export function tryAgain(job) {

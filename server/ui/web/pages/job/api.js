@@ -1,11 +1,11 @@
 // Requests about one job.
 import { jobLink, queryOf } from "../../core/address.js";
-import { get, path, put, request } from "../../core/api.js";
+import { get, path, put, query, request } from "../../core/api.js";
 import { compareNames } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 
 /** @import {JobKey, Params} from "../../core/address.js" */
-/** @import {Body, FilledPath, GroupReasons, Job, JobSubmission, Method, Pattern} from "../../core/api_types.js" */
+/** @import {Body, FilledPath, GroupReasons, Job, JobPlanResponse, JobSubmission, Method, Pattern} from "../../core/api_types.js" */
 
 /**
  * The routes of a job that have the method, without their common start: `""`, `"/versions"`.
@@ -114,16 +114,6 @@ export async function sourceOf(job, version) {
   return null;
 }
 
-/** @type {(submission: JobSubmission) => string} Its variable files and `-var` flags as one file, which is all that the API parses. */
-export function variablesOf({ Source, Variables, VariableFlags }) {
-  let lines = Variables.split("\n");
-  for (const [name, value] of Object.entries(VariableFlags ?? {})) {
-    const declaration = Source.split(/^\s*variable\s+/m).find((it) => it.startsWith(`"${name}"`)) ?? "";
-    const isCollection =
-      !declaration || /\btype\s*=\s*(list|set|map|object|tuple)/.test(declaration.split("\n}")[0] ?? "");
-    const isExpression = isCollection && /^\s*[[{]/.test(value);
-    lines = lines.filter((line) => line.split("=")[0]?.trimEnd() !== name);
-    lines.push(`${name} = ${isExpression ? value : JSON.stringify(value).replace(/([$%])\{/g, "$1$1{")}`);
-  }
-  return lines.join("\n").trim();
-}
+/** @type {(job: JobKey, planned: Job, hasDiff?: boolean) => Promise<JobPlanResponse>} */
+export const planJob = (job, planned, hasDiff = true) =>
+  query(route(job, "/plan"), { Job: planned, Diff: hasDiff }, { namespace: job.Namespace });

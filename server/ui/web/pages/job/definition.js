@@ -1,39 +1,44 @@
 // The text of a job: read, edit, plan, run.
-import { jobLink, namespace, navigate, param, setParams, settings } from "../../core/address.js";
-import { request } from "../../core/api.js";
+import { jobLink, navigate, ownNamespace, param, setParams, settings } from "../../core/address.js";
+import { useAnswer } from "../../core/answer.js";
+import { codeOf, request } from "../../core/api.js";
+import { useDraft } from "../../core/drafts.js";
+import { asShown, withEdit } from "../../core/merge.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
 import { Action, Copy, Failure, loaded, Notice, Section } from "../../parts/basics.js";
 import { ask } from "../../parts/dialog.js";
-import { exactJob, parseExactly, putJob, sourceOf, useJob, variablesOf } from "./api.js";
-import { Comparison, effectOf, PlanView } from "./diff.js";
+import { Field } from "../../parts/form.js";
+import { exactJob, getJob, parseExactly, planJob, putJob, sourceOf, useJob } from "./api.js";
+import { Comparison, effectOf, JobChanges, PlanView } from "./diff.js";
 import { Editor } from "./editor.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {JobKey} from "../../core/address.js" */
+/** @import {JobKey, Params} from "../../core/address.js" */
 /** @import {Job, JobPlanResponse} from "../../core/api_types.js" */
 /** @import {ParseError} from "./editor.js" */
 
 /**
- * A job's text in the editor. `index` is the `JobModifyIndex` of the version that the user started from.
- * @typedef {{source: string, variables: string, index?: number}} Draft
+ * A job's text in the editor, with a variable file and the values of `-var`.
+ * `index` is the `JobModifyIndex` of the version that the user started from.
+ * @typedef {{source: string, variables: string, flags?: Record<string, string> | null, index?: number}} Draft
  */
 
 const PARSE_DELAY_MS = 500;
 
-/** @type {Map<string, Draft>} Edited texts by job, "" for a new one. They are kept while the user visits other pages. */
-export const drafts = new Map();
-addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
+/** @type {typeof useDraft<Draft>} */
+export const useJobDraft = useDraft;
 
 /** @type {(source: string) => boolean} */
 const isJson = (source) => source.trimStart().startsWith("{");
 
 /** @type {(draft: Draft, fallback: string) => Promise<Job>} `fallback` is the namespace of a job that names none. */
-async function parse({ source, variables }, fallback) {
+async function parse({ source, variables, flags }, fallback) {
   const parseHcl = () =>
     request("/jobs/parse", {
       method: "PUT",
       params: { namespace: fallback },
-      body: { JobHCL: source, Variables: variables, Canonicalize: true },
+      body: { JobHCL: source, Variables: variables, VariableFlags: flags, Canonicalize: true },
+      isQuery: true,
     });
   const parsed = parseExactly(isJson(source) ? source : await (await parseHcl()).text());
   const job = parsed.Job ?? parsed;
@@ -77,7 +82,30 @@ function Conflict({ job, index }) {
   );
 }
 
-/** @param {{draft: Draft, setDraft: (draft: Draft) => void, edited?: Job, tools?: Children}} props `edited` is the job that the text came from. */
+/** @param {{flags: Draft["flags"], onChange?: (flags: Record<string, string>) => void}} props Read-only without `onChange`. */
+function Flags({ flags, onChange }) {
+  const entries = Object.entries(flags ?? {});
+  if (!entries.length) return null;
+  const aside = <span class="muted">From -var and the environment. They override the other values.</span>;
+  return (
+    <Section title="Values from the command" aside={aside}>
+      <div class="stack card padded">
+        {entries.map(([name, value]) => (
+          <Field
+            key={name}
+            label={name}
+            rows={/[\r\n]/.test(value) ? 4 : undefined}
+            readonly={!onChange}
+            value={asShown(value)}
+            onInput={(event) => onChange?.({ ...flags, [name]: withEdit(value, event.currentTarget.value) })}
+          />
+        ))}
+      </div>
+    </Section>
+  );
+}
+
+/** @param {{draft: Draft, setDraft: (draft: Draft | undefined) => void, edited?: Job, tools?: Children}} props `edited` is the job that the text came from. */
 export function Submit({ draft, setDraft, edited, tools }) {
   const [error, setError] = useState(/** @type {Error | null} */ (null));
   const [planned, setPlanned] = useState(/** @type {{job: Job, plan: JobPlanResponse} | null} */ (null));
@@ -85,7 +113,7 @@ export function Submit({ draft, setDraft, edited, tools }) {
   const [keepsCounts, setKeepsCounts] = useState(false);
   /** Counts edits and plans, so that a late answer about an earlier text is dropped. */
   const turn = useRef(0);
-  const fallback = edited?.Namespace ?? namespace().replace("*", "default");
+  const fallback = edited?.Namespace ?? ownNamespace();
   useLayoutEffect(() => {
     const own = ++turn.current;
     const timer = setTimeout(async () => {
@@ -99,7 +127,7 @@ export function Submit({ draft, setDraft, edited, tools }) {
     }, PARSE_DELAY_MS);
     setPlanned(null);
     return () => clearTimeout(timer);
-  }, [draft.source, draft.variables]);
+  }, [draft.source, draft.variables, draft.flags]);
 
   const makePlan = async () => {
     const own = ++turn.current;
@@ -108,7 +136,7 @@ export function Submit({ draft, setDraft, edited, tools }) {
       const isEdited = job.ID === edited?.ID && job.Namespace === edited.Namespace;
       const counts = new Map(isEdited && keepsCounts ? edited.TaskGroups.map((it) => [it.Name, it.Count]) : []);
       for (const group of job.TaskGroups ?? []) group.Count = counts.get(group.Name) ?? group.Count;
-      const plan = await putJob(job, "/plan", { Job: job, Diff: true });
+      const plan = await planJob(job, job);
       if (own !== turn.current) return;
       // A conflict that is on the screen shows all changes up to now.
       const isOutdated = isEdited && !conflict && draft.index !== plan.JobModifyIndex;
@@ -128,15 +156,19 @@ export function Submit({ draft, setDraft, edited, tools }) {
       Source: draft.source,
       Format: isJson(draft.source) ? "json" : "hcl2",
       Variables: draft.variables,
+      VariableFlags: draft.flags,
     };
     try {
       await putJob(job, "", { Job: job, Submission, EnforceIndex: true, JobModifyIndex });
     } catch (failure) {
-      if (!String(failure).includes("Enforcing job modify index")) throw failure;
+      if (codeOf(failure) !== "conflict") throw failure;
+      // Another kind of conflict, such as a change of the job's type, leaves the index as it is.
+      const stored = await getJob(job, "").catch(() => null);
+      if ((stored?.JobModifyIndex ?? 0) === JobModifyIndex) throw failure;
       setPlanned(null);
       return setConflict({ job, index: JobModifyIndex });
     }
-    drafts.delete(edited ? jobLink(edited) : "");
+    setDraft(undefined);
     navigate(jobLink(job));
     return `${job.ID} was submitted`;
   };
@@ -222,26 +254,39 @@ export function Submit({ draft, setDraft, edited, tools }) {
             {editor("Values of variables", "variables", "variables")}
           </Section>
         )}
+        <Flags flags={draft.flags} onChange={(flags) => setDraft({ ...draft, flags })} />
       </div>
     </>
   );
 }
 
-/** @param {{job: Job, initial: Draft}} props */
-function Edit({ job, initial }) {
-  const [draft, setDraft] = useState(drafts.get(jobLink(job)) ?? initial);
-  const discard = () => (drafts.delete(jobLink(job)), setParams({ isEditing: "" }));
+/**
+ * Warns if the stored text does not give the stored job: a button or a command has changed that since, or the text reads files.
+ * @param {{job: Job, written: Draft, onLeave: () => void}} props
+ */
+function Divergence({ job, written, onLeave }) {
+  const compare = async () => {
+    const parsed = await parse(written, job.Namespace);
+    // "Keep the current counts" is the answer to a count that differs.
+    for (const group of parsed.TaskGroups)
+      group.Count = job.TaskGroups.find((it) => it.Name === group.Name)?.Count ?? group.Count;
+    return (await planJob(job, { ...parsed, Stop: job.Stop })).Diff;
+  };
+  const { data: diff, error } = useAnswer(compare, String(written.index));
+  const asJson = <Action onClick={onLeave}>Edit the full JSON instead</Action>;
+  if (codeOf(error) === "invalid") {
+    return (
+      <Notice tone="warn" title="The agent cannot read this text" actions={asJson}>
+        <p>It may use files of the machine that has submitted it.</p>
+      </Notice>
+    );
+  }
+  if (!diff || diff.Type === "None") return null;
   return (
-    <Submit
-      edited={job}
-      draft={draft}
-      setDraft={(/** @type {Draft} */ it) => (drafts.set(jobLink(job), it), setDraft(it))}
-      tools={
-        <button type="button" class="button" onClick={discard}>
-          Discard changes
-        </button>
-      }
-    />
+    <Notice tone="warn" title="The job differs from its text" actions={asJson}>
+      <p>Running the text also makes these changes:</p>
+      <JobChanges diff={diff} />
+    </Notice>
   );
 }
 
@@ -249,12 +294,19 @@ function Edit({ job, initial }) {
 export default function Definition({ job }) {
   const [texts, setTexts] = useState(/** @type {{json: Draft, written: Draft | null} | null} */ (null));
   const [error, setError] = useState(null);
+  // With the index of its creation: a job that is purged and run again has nothing to do with the draft.
+  const [draft, setDraft] = useJobDraft(`job ${job.ID}@${job.Namespace} ${job.CreateIndex}`);
   useEffect(() => {
     let isCurrent = true;
     const load = async () => {
       const stored = await exactJob(job);
       const [submission, index] = [await sourceOf(job, stored.Version), stored.JobModifyIndex];
-      const written = submission && { source: submission.Source, variables: variablesOf(submission), index };
+      const written = submission && {
+        source: submission.Source,
+        variables: submission.Variables,
+        flags: submission.VariableFlags,
+        index,
+      };
       if (isCurrent) setTexts({ json: { source: JSON.stringify(stored, null, 2), variables: "", index }, written });
     };
     load().catch(setError);
@@ -263,8 +315,24 @@ export default function Definition({ job }) {
   if (!texts) return error && <Failure error={error} what="the definition" />;
 
   const shown = (param("view") !== "full-definition" && texts.written) || texts.json;
-  if (!settings.readOnly && (param("isEditing") === "true" || drafts.has(jobLink(job))))
-    return <Edit job={job} initial={shown} />;
+  if (!settings.readOnly && (param("isEditing") === "true" || draft)) {
+    const discard = (/** @type {Params} */ params) => {
+      setDraft(undefined);
+      setParams(params);
+    };
+    const tools = (
+      <button type="button" class="button" onClick={() => discard({ isEditing: "" })}>
+        Discard changes
+      </button>
+    );
+    const toJson = () => discard({ isEditing: true, view: "full-definition" });
+    return (
+      <>
+        {shown === texts.written && <Divergence job={job} written={shown} onLeave={toJson} />}
+        <Submit edited={job} draft={draft ?? shown} setDraft={setDraft} tools={tools} />
+      </>
+    );
+  }
   /** @type {(text: string, view: string, draft: Draft) => Children} */
   const choice = (text, view, draft) => (
     <button type="button" class="button" aria-pressed={shown === draft} onClick={() => setParams({ view })}>
@@ -295,6 +363,7 @@ export default function Definition({ job }) {
           <Editor label="Values of variables" text={shown.variables} />
         </Section>
       )}
+      <Flags flags={shown.flags} />
     </>
   );
 }

@@ -3,7 +3,7 @@ import { count } from "../../core/format.js";
 import { useEffect, useMemo, useState } from "../../lib/core.js";
 import { structuredPatch } from "../../lib/diff.js";
 import { loaded, Notice, Time } from "../../parts/basics.js";
-import { sourceOf, useJob, variablesOf } from "./api.js";
+import { sourceOf, useJob } from "./api.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
@@ -137,6 +137,12 @@ export function Comparison({ job, from, to }) {
       </div>
     );
   });
+}
+
+/** @param {JobSubmission} submission Its variable file, and a line for each `-var`. */
+function variablesOf({ Variables, VariableFlags }) {
+  const flags = Object.entries(VariableFlags ?? {}).map(([name, value]) => `-var ${name}=${value}`);
+  return [Variables.trim(), ...flags].join("\n").trim();
 }
 
 /** @type {(old: JobSubmission, now: JobSubmission) => FieldDiff} */

@@ -1,4 +1,5 @@
 // An editor for HCL and JSON.
+import { withEdit } from "../../core/merge.js";
 import { useLayoutEffect, useRef } from "../../lib/core.js";
 import * as cm from "../../lib/editor.js";
 
@@ -98,16 +99,19 @@ export function Editor({ label, text, problems = [], onChange }) {
       EXTENSIONS,
       cm.EditorState.readOnly.of(!onChange),
       cm.EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
-      cm.EditorView.updateListener.of(
-        (it) => it.docChanged && latest.current.onChange?.((latest.current.text = it.state.doc.toString())),
-      ),
+      cm.EditorView.updateListener.of(({ docChanged, state }) => {
+        if (!docChanged) return;
+        latest.current.text = withEdit(latest.current.text, state.doc.toString());
+        latest.current.onChange?.(latest.current.text);
+      }),
     ];
     view.current = new cm.EditorView({ doc: text, root, parent: root, extensions });
     return () => view.current?.destroy();
   }, []);
   useLayoutEffect(() => {
-    if (text !== latest.current.text)
-      view.current?.dispatch({ changes: { from: 0, to: view.current.state.doc.length, insert: text } });
+    if (text === latest.current.text) return;
+    latest.current.text = text;
+    view.current?.dispatch({ changes: { from: 0, to: view.current.state.doc.length, insert: text } });
   }, [text]);
   useLayoutEffect(() => {
     if (!view.current) return;

@@ -59,25 +59,27 @@ function nextStep(code) {
 
 /** @param {{job: Job, why: JobReasons}} props Nothing if the facts below say it all. */
 function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }) {
-  const isAllWell = /(\d+ of \d+ allocations? runs?|waits for its next launch|scaled the group to 0)$/.test(
-    Summary.Text,
-  );
+  const isAsleep = Summary.Code === "idle" && (Health === "scaled_to_zero" || !!Summary.Until);
+  const isAllWell = Summary.Code === "running" || isAsleep;
   if (isAllWell && !Title) return null;
   const sentence = <Sentence text={Summary.Text} />;
   const title = Title || (Health === "deploying" ? `Deploying version ${job.Version}` : "");
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
   // After a failed deployment, only a new version replaces allocations.
-  const isFailedDeployment =
-    !!command?.includes("deployment status") || Summary.Text.endsWith("its allocations are ready now");
+  const hasFailedDeployment = groups?.some((group) => group.Reasons?.some((it) => it.Code === "failed_deployment"));
   // An evaluation would leave skipped groups as they are. The graph offers the retry that runs them.
-  const canEvaluate = !isTemplate(job) && !command?.includes("alloc stop") && !groups?.some(needsRetry);
-  const retry =
-    isFailedDeployment || Summary.Text.includes("its deployment has failed") ? (
-      <Action onClick={() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job</Action>
-    ) : (
-      canEvaluate && <Action onClick={() => tryAgain(job)}>Try again now</Action>
-    );
+  // A node restarts a task by itself, and an evaluation does not shorten that delay.
+  const canEvaluate =
+    !isTemplate(job) &&
+    Summary.Code !== "awaits_restart" &&
+    !command?.includes("alloc stop") &&
+    !groups?.some(needsRetry);
+  const retry = hasFailedDeployment ? (
+    <Action onClick={() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job</Action>
+  ) : (
+    canEvaluate && <Action onClick={() => tryAgain(job)}>Try again now</Action>
+  );
   const actions = (
     <>
       <Remedy job={job} cause={Cause} command={groups?.some(needsRetry) ? "" : Summary.Command} />
@@ -100,7 +102,7 @@ function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }
     <Notice tone={tone} title={title || sentence} actions={(Cause || tone === "warn" || tone === "bad") && actions}>
       {title && <p>{sentence}</p>}
       {Cause && !Summary.Text.includes(Cause.Text) && <p>{Cause.Text}</p>}
-      {isFailedDeployment && (
+      {Summary.Code === "failed_deployment" && (
         <p>A deployment stays failed, also if its tasks recover. The next version of the job begins a new one.</p>
       )}
       {Summary.Until && (
@@ -424,9 +426,7 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
   const entries = [...legend].filter(([, [, amount]]) => amount);
   const isShownAbove = (/** @type {string} */ text) =>
     why.Summary.Text.endsWith(text) || text === why.FailingDeployment?.Text;
-  const others = (Reasons ?? []).filter(
-    ({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text),
-  );
+  const others = (Reasons ?? []).filter(({ Code, Text }) => Code !== "running" && !isShownAbove(Text));
   return (
     <div class="card padded stack" data-row>
       <div class="job-group">

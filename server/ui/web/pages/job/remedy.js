@@ -6,7 +6,7 @@ import { Action } from "../../parts/basics.js";
 import { ask } from "../../parts/dialog.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { retry } from "./actions.js";
-import { exactJob, getJob, putJob } from "./api.js";
+import { exactJob, getJob, putJob, sourceOf } from "./api.js";
 
 /** @import {JobKey} from "../../core/address.js" */
 /** @import {Cause} from "../../core/api_types.js" */
@@ -28,7 +28,8 @@ async function setMemory(key, cause, memory) {
     throw new Error("The job has been changed since the task was killed");
   resources[field] = memory;
   if (resources.MemoryMaxMB > 0) resources.MemoryMaxMB = Math.max(resources.MemoryMaxMB, memory);
-  await putJob(owner, "", { Job: job, EnforceIndex: true, JobModifyIndex: job.JobModifyIndex });
+  const Submission = await sourceOf(owner, job.Version);
+  await putJob(owner, "", { Job: job, Submission, EnforceIndex: true, JobModifyIndex: job.JobModifyIndex });
 }
 
 /** @type {(job: JobKey, cause: Cause, memory: number) => void} */

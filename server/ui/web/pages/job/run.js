@@ -1,10 +1,10 @@
 // The page that runs a new job, starting from an example, a template or a file.
-import { link, namespace, param, settings } from "../../core/address.js";
+import { link, ownNamespace, param, settings } from "../../core/address.js";
 import { useRead } from "../../core/read.js";
 import { useRef, useState } from "../../lib/core.js";
 import { Command, Empty, Page } from "../../parts/basics.js";
 import { note } from "../../parts/dialog.js";
-import { drafts, Submit } from "./definition.js";
+import { Submit, useJobDraft } from "./definition.js";
 import { Templates } from "./templates.js";
 
 /** @import {Draft} from "./definition.js" */
@@ -78,20 +78,18 @@ ${shell(driver, "echo hello $NOMAD_META_name")}`,
 export default function Run() {
   const nodes = useRead("/nodes", { params: { per_page: 50, filter: 'Status == "ready"' } });
   const given = param("sourceString");
-  const [own, setOwn] = useState(given ? { source: given, variables: "" } : drafts.get(""));
+  const [own, setOwn] = useJobDraft(`new job ${given}`);
   const [picked, setPicked] = useState("");
   const file = useRef(/** @type {HTMLInputElement | null} */ (null));
   const has = (/** @type {string} */ driver) => nodes.data?.some((it) => it.Drivers?.[driver]?.Healthy);
   const driver = ["exec", "raw_exec", "docker"].find(has);
   const sources = examples(driver ?? "exec");
   const name = picked || (has("docker") || !driver ? "Container" : "Program");
-  const draft = own ?? { source: sources[name] ?? "", variables: "" };
+  const draft = own ?? { source: (!picked && given) || sources[name], variables: "" };
 
-  /** @param {Draft} it */
+  /** @param {Draft | undefined} it */
   const setDraft = (it) => {
-    const example = Object.keys(sources).find((other) => sources[other] === it.source);
-    if (example) drafts.delete("");
-    else drafts.set("", it);
+    const example = Object.keys(sources).find((other) => sources[other] === it?.source);
     setPicked(example ?? picked);
     setOwn(example ? undefined : it);
   };
@@ -109,7 +107,7 @@ export default function Run() {
         <button
           type="button"
           class="button"
-          aria-pressed={!own && it === name}
+          aria-pressed={draft.source === source}
           onClick={() => setDraft({ source, variables: "" })}
         >
           {it}
@@ -121,7 +119,7 @@ export default function Run() {
       <input type="file" hidden ref={file} onChange={upload} />
       <Templates
         source={draft.source}
-        namespace={namespace().replace("*", "default")}
+        namespace={ownNamespace()}
         onPick={(/** @type {string} */ source) => setDraft({ source, variables: "" })}
       />
     </>

@@ -5,7 +5,7 @@ import { useEffect, useState } from "../../lib/core.js";
 import { Action, Failure, loaded, Notice, Section, Sentence, State, Time } from "../../parts/basics.js";
 import { Table } from "../../parts/list.js";
 import { revert, tag, untag } from "./actions.js";
-import { putJob, useChanges, useJob } from "./api.js";
+import { planJob, useChanges, useJob } from "./api.js";
 import { Comparison, effectOf, JobChanges } from "./diff.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
@@ -26,7 +26,7 @@ function Effect({ version, change }) {
   const failed = (/** @type {unknown} */ error) => <Failure error={error} />;
   useEffect(
     () =>
-      void putJob(version, "/plan", { Job: version, Diff: true })
+      void planJob(version, version)
         .then(
           (plan) => (
             <>

@@ -67,7 +67,7 @@ export class LogFeed {
   state = "loading";
   /** @type {ApiError | undefined} */
   error;
-  /** @type {Map<string, string>} Why output is missing, by allocation, or by the reason itself if it is about none. */
+  /** @type {Map<string, JobLogLine>} Why output is missing, by allocation, or by the reason itself if it is about none. */
   missing = new Map();
   /** Changes after the fields above, at most ten times a second. */
   version = signal(0);
@@ -131,7 +131,7 @@ export class LogFeed {
         clearTimeout(watchdog);
         watchdog = setTimeout(() => silence.abort(), SILENCE_MS);
         for (const entry of /** @type {JobLogLine[]} */ (entries)) {
-          if (entry.Error) this.missing.set(entry.Allocation || entry.Error, entry.Error);
+          if (entry.Error) this.missing.set(entry.Allocation || entry.Error, entry);
           else if (entry.Allocation) this.#add(entry, isPast ? isNew : undefined);
           else if (isPast) [isPast, this.state] = [false, "live"];
           else continue;

@@ -24,10 +24,11 @@ const TONES = { loading: "busy", live: "good", disconnected: "warn" };
 const asText = ({ time, alloc, task, stream, text }) =>
   `${time ? new Date(time / 1000).toISOString() : "-"} ${short(alloc)} ${task} ${stream} ${text}\n`;
 
-/** @param {{missing: Map<string, string>}} props */
+/** @param {{missing: Map<string, import("../../core/api_types.js").JobLogLine>}} props */
 function Missing({ missing }) {
-  const all = [...new Set(missing.values())];
-  const silent = all.flatMap((it) => /^node (.+?) (?:does not answer|is down)/.exec(it)?.[1] ?? []).sort(compareNames);
+  const reports = [...missing.values()];
+  const all = [...new Set(reports.map((it) => it.Error))];
+  const silent = [...new Set(reports.flatMap((it) => it.SilentNode || []))].sort(compareNames);
   const more = silent.length > MAX_NAMED_NODES ? ` and ${number(silent.length - MAX_NAMED_NODES)} more` : "";
   const summary = `${count(silent.length, "node does", "nodes do")} not answer: ${silent.slice(0, MAX_NAMED_NODES).join(", ")}${more}.`;
   return (

@@ -1,5 +1,5 @@
 // The list of intentions, and the changes to them.
-import { namespace } from "../../core/address.js";
+import { namespace, ownNamespace } from "../../core/address.js";
 import { get, put, remove } from "../../core/api.js";
 import { useRead } from "../../core/read.js";
 import { Action, Command, Empty, Failure, loaded, State } from "../../parts/basics.js";
@@ -59,8 +59,19 @@ function parseName(text, namespace) {
   return { Namespace, Name };
 }
 
+/**
+ * The API refuses to change the action of an intention, but replaces its description.
+ * @type {(stored: Intention[], wanted: Pair & Pick<Intention, "Action" | "Description" | "Ports">) => void}
+ */
+function refuseToReplace(stored, wanted) {
+  const portsOf = (/** @type {Pick<Intention, "Ports">} */ it) => [...new Set(it.Ports)].sort().join();
+  const other = stored.find((it) => pairKey(it) === pairKey(wanted) && portsOf(it) === portsOf(wanted));
+  if (other && (other.Action !== wanted.Action || (other.Description ?? "") !== wanted.Description))
+    throw new Error(`An intention for this pair and these ports exists already: ${other.Action}`);
+}
+
 export function createIntention() {
-  const own = namespace() === "*" ? "default" : namespace();
+  const own = ownNamespace();
   ask({
     title: "Create an intention",
     action: "Create",
@@ -92,7 +103,9 @@ export function createIntention() {
         Ports: entered(form, "ports").match(/\d+/g)?.map(Number),
         Description: entered(form, "description"),
       };
-      await put("/intentions", intention, { namespace: intention.Destination.Namespace, replace: form.has("replace") });
+      const params = { namespace: intention.Destination.Namespace };
+      if (!form.has("replace")) refuseToReplace(await get("/intentions", params), intention);
+      await put("/intentions", intention, { ...params, replace: form.has("replace") });
       return "Intention created";
     },
   });

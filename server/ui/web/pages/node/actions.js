@@ -1,6 +1,6 @@
 // The dialogs that change nodes.
 import { useAnswer } from "../../core/answer.js";
-import { get, path, put } from "../../core/api.js";
+import { get, path, put, query } from "../../core/api.js";
 import { count } from "../../core/format.js";
 import { useState } from "../../lib/core.js";
 import { Command, loaded, Notice, State, Time } from "../../parts/basics.js";
@@ -81,7 +81,7 @@ const MOVES = [
 
 /** @param {{node: NamedNode, body: DrainBody, all: NamedNode[]}} props `all` are the nodes to drain. */
 function Preview({ node, body, all }) {
-  const read = useAnswer(() => put(path("/orch/node/{node_id}/drain-preview", node.ID), body), JSON.stringify(body));
+  const read = useAnswer(() => query(path("/orch/node/{node_id}/drain-preview", node.ID), body), JSON.stringify(body));
   return (
     <>
       {all.length > 1 && <h3>{node.Name}</h3>}
@@ -176,10 +176,12 @@ export const cancelDrain = (node) =>
       </>
     ),
     action: "End the drain",
-    run: (form) =>
-      putEach([node], drainRoute, { DrainSpec: null, MarkEligible: form.has("eligible") }).then(
-        () => "Drain cancelled",
-      ),
+    run: async (form) => {
+      await putEach([node], drainRoute, { DrainSpec: null, MarkEligible: form.has("eligible") });
+      const { LastDrain, SchedulingEligibility } = await get(path("/node/{node_id}", node.ID));
+      const outcome = LastDrain?.Status === "complete" ? "The drain had completed" : "The drain is cancelled";
+      return `${outcome}, and ${node.Name} is ${SchedulingEligibility}`;
+    },
   });
 
 /** @type {(nodes: NamedNode[], Eligibility: "eligible" | "ineligible") => void} */

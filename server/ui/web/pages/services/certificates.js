@@ -1,36 +1,31 @@
 // The certificates of the ingress, which are kept in variables.
 import { useAnswer } from "../../core/answer.js";
-import { get } from "../../core/api.js";
-import { count } from "../../core/format.js";
+import { get, path } from "../../core/api.js";
+import { count, millis } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { Command, Empty, loaded, State } from "../../parts/basics.js";
 import { Table } from "../../parts/list.js";
 import { pageOf } from "../../parts/local_list.js";
-import { variableLink, variableRoute } from "../variables/shared.js";
-import { readCertificate } from "./x509.js";
+import { variableLink } from "../variables/shared.js";
 
-/** @import {Variable} from "../../core/api_types.js" */
+/** @import {CertificateSummary, Variable} from "../../core/api_types.js" */
 
-/** @typedef {{variable: Variable, found?: ReturnType<typeof readCertificate>, problem: string}} Row */
+/** @typedef {{variable: Variable, found?: CertificateSummary, problem?: string}} Row */
 
 const FOLDER = "ingress/certificates/";
 const DAY_MS = 86_400_000;
 
-/** @param {Variable} variable Its private key stays on the server. */
+/** @type {(variable: Variable) => Promise<Row>} */
 const open = (variable) =>
-  get(variableRoute(variable.Path), { stale: true, item: "certificate" }).then(
-    ({ Items }) => ({
-      variable,
-      found: readCertificate(Items?.certificate ?? ""),
-      problem: "It has no certificate in PEM",
-    }),
+  get(path("/orch/certificate/{path}", ...variable.Path.split("/")), { stale: true }).then(
+    (found) => ({ variable, found }),
     (/** @type {Error} */ error) => ({ variable, problem: error.message }),
   );
 
 /** @param {Row} row */
 function timeLeft({ found }) {
   if (!found) return <State of="unknown" />;
-  const [left, lifetime] = [Date.parse(found.ends) - Date.now(), Date.parse(found.ends) - Date.parse(found.begins)];
+  const [left, lifetime] = [millis(found.NotAfter) - Date.now(), millis(found.NotAfter) - millis(found.NotBefore)];
   if (left < 0) return <State of="expired" />;
   // ACME renews when a third is left, so a sixth means that renewals fail.
   return (
@@ -51,10 +46,10 @@ const COLUMNS = [
   {
     title: "Names",
     kind: "wide wrap",
-    cell: ({ found, problem }) => found?.names.join(", ") ?? <span class="muted">{problem}</span>,
+    cell: ({ found, problem }) => found?.Names?.join(", ") ?? <span class="muted">{problem}</span>,
   },
-  { title: "Issuer", kind: "minor", cell: ({ found }) => found?.issuer },
-  { title: "Expires", kind: "minor", cell: ({ found }) => found?.ends.slice(0, 10) },
+  { title: "Issuer", kind: "minor", cell: ({ found }) => found?.Issuer },
+  { title: "Expires", kind: "minor", cell: ({ found }) => found?.NotAfter?.slice(0, 10) },
 ];
 
 export function Certificates() {

@@ -21,7 +21,7 @@ import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
 
 /** @import {Fact} from "../../parts/basics.js" */
 /** @import {Link} from "../../parts/basics.js" */
-/** @import {GitSource, SourceJob} from "../../core/api_types.js" */
+/** @import {GitSource, SourceDiff, SourceJob} from "../../core/api_types.js" */
 
 const MAX_NAMED = 10;
 
@@ -83,7 +83,12 @@ const pause = (source) =>
 const resume = (source) =>
   ask({
     title: `Resume ${source.Name}?`,
-    body: <p>This applies the newest commit{source.Settings.Heal && ", and undoes all changes by hand"}.</p>,
+    body: (
+      <>
+        <p>This applies the newest commit{source.Settings.Heal && ", and undoes all changes by hand"}.</p>
+        <Differences source={source} />
+      </>
+    ),
     action: "Resume",
     run: () => send(source, "resume").then(() => `${source.Name} follows git again`),
   });
@@ -116,37 +121,56 @@ function Jobs({ source: { Jobs, Services, Settings, AppliedCommit, Warnings } })
 
 /** @param {{source: GitSource}} props */
 function Differences({ source }) {
-  const read = useRead(path("/gitops/source/{name}/diff", source.Name), {
-    params: { namespace: source.Namespace },
-    watch: ["GitOps", "Job", "Intention"],
-  });
-  return loaded(read, "the differences", ({ Jobs, Services }) => {
-    if (!Jobs.length && !Services.length) return <Empty title="The cluster is as in git" />;
-    const services = Services.map((it) => (
-      <Section
-        key={`service ${keyOfService(it)}`}
-        title={`Service ${it.Name}`}
-        aside={<span class="muted">{it.File}</span>}
-      >
-        <div class="stack">
-          {it.Notes.map((text) => (
-            <Notice tone="warn" title={text} />
-          ))}
-        </div>
-      </Section>
-    ));
-    const jobs = Jobs.map((it) => (
-      <Section key={keyOfJob(it)} title={it.ID} aside={<span class="muted">{it.File}</span>}>
-        <div class="stack">
-          {it.Notes.map((text) => (
-            <Notice tone="warn" title={text} />
-          ))}
-          {it.Plan && <PlanView plan={it.Plan} />}
-        </div>
-      </Section>
-    ));
-    return [...jobs, ...services];
-  });
+  // The applied commit is the newest only while the source follows git.
+  const isBehind = source.Status === "paused" || !!source.Error;
+  const route = path("/gitops/source/{name}/diff", source.Name);
+  const watch = ["GitOps", "Job", "Intention"];
+  const params = { namespace: source.Namespace };
+  const newest = useRead(isBehind ? route : null, { params: { ...params, ref: source.Settings.Ref || "HEAD" }, watch });
+  const showsNewest = isBehind && !newest.error;
+  const applied = useRead(showsNewest ? null : route, { params, watch });
+  return (
+    <>
+      {newest.error && (
+        <Notice tone="warn" title="The newest commit cannot be compared">
+          <p>{newest.error.message}</p>
+        </Notice>
+      )}
+      {loaded(showsNewest ? newest : applied, "the differences", (diff) => (
+        <CommitDiff diff={diff} role={showsNewest ? "newest" : "applied"} />
+      ))}
+    </>
+  );
+}
+
+/** @param {{diff: SourceDiff, role: "newest" | "applied"}} props */
+function CommitDiff({ diff: { Commit: id, Jobs, Services }, role }) {
+  const commit = `the ${role} commit, ${id.slice(0, 12)}`;
+  if (!Jobs.length && !Services.length) return <Empty title={`The cluster is as in ${commit}`} />;
+  const services = Services.map((it) => (
+    <Section
+      key={`service ${keyOfService(it)}`}
+      title={`Service ${it.Name}`}
+      aside={<span class="muted">{it.File}</span>}
+    >
+      <div class="stack">
+        {it.Notes.map((text) => (
+          <Notice tone="warn" title={text} />
+        ))}
+      </div>
+    </Section>
+  ));
+  const jobs = Jobs.map((it) => (
+    <Section key={keyOfJob(it)} title={it.ID} aside={<span class="muted">{it.File}</span>}>
+      <div class="stack">
+        {it.Notes.map((text) => (
+          <Notice tone="warn" title={text} />
+        ))}
+        {it.Plan && <PlanView plan={it.Plan} />}
+      </div>
+    </Section>
+  ));
+  return [<p class="muted">Compared with {commit}.</p>, ...jobs, ...services];
 }
 
 /** @param {{source: GitSource}} props */

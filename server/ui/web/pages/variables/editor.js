@@ -1,197 +1,177 @@
-// The form for a variable. It writes only over the version that it began with.
-import { namespace, navigate, param } from "../../core/address.js";
+// The form for a variable.
+import { knownNamespaces, navigate, ownNamespace, param } from "../../core/address.js";
 import { ApiError, get, put } from "../../core/api.js";
-import { useRead } from "../../core/read.js";
+import { useDraft } from "../../core/drafts.js";
+import { asShown, withEdit } from "../../core/merge.js";
 import { useState } from "../../lib/core.js";
-import { Action, Notice } from "../../parts/basics.js";
-import { ask } from "../../parts/dialog.js";
-import { entered, Field, submitted } from "../../parts/form.js";
-import { Table } from "../../parts/list.js";
+import { askToSave, Changes } from "../../parts/edit.js";
+import { Field, submitted } from "../../parts/form.js";
 import { concealed, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
 
 /** @import {Variable} from "../../core/api_types.js" */
+/** @import {Values} from "../../core/merge.js" */
+/** @import {Editable} from "../../parts/edit.js" */
 /** @import {VariableKey} from "./shared.js" */
 
 /** @typedef {{id: number, name: string, value: string}} Item */
+/** @typedef {{base?: Values, path: string, namespace: string, rows: Item[], readers: string}} Draft */
+
+/** Among the values of a variable, the key of an item begins with this. */
+const ITEM = "item ";
+const READERS = "readers";
+
+/** @param {string} key */
+const label = (key) => (key === READERS ? "its readers" : key.slice(ITEM.length));
 
 let lastId = 0;
 /** @type {(items?: Variable["Items"]) => Item[]} */
 const rowsOf = (items) => Object.entries(items ?? { "": "" }).map(([name, value]) => ({ id: ++lastId, name, value }));
 
-/** @type {(one: Record<string, string>, other: Record<string, string>) => {name: string, one?: string, other?: string}[]} */
-function differences(one, other) {
-  const [a, b] = [new Map(Object.entries(one)), new Map(Object.entries(other))];
-  return [...new Set([...a.keys(), ...b.keys()])]
-    .map((name) => ({ name, one: a.get(name), other: b.get(name) }))
-    .filter((it) => it.one !== it.other);
+/** @param {string} text */
+const namesIn = (text) => text.split(/[\s,]+/).filter(Boolean);
+
+/** @type {(rows: {name: string, value: string}[], readers: string[]) => Values} */
+function valuesIn(rows, readers) {
+  const values = new Map(rows.map((it) => [ITEM + it.name, it.value]));
+  if (readers.length) values.set(READERS, readers.toSorted().join(", "));
+  return values;
 }
 
-/**
- * The stored variable after a conflict. It has no items if it was deleted, or if the token may only write.
- * @type {(key: VariableKey, error: unknown) => Promise<Variable>}
- */
-async function conflictingVariable(key, error) {
-  if (!(error instanceof ApiError) || error.status !== 409) throw error;
-  /** @type {Variable} */
-  const stored = JSON.parse(error.message);
-  if (stored.Lock) throw new Error("A program holds the lock of this variable, and only that program can write it");
-  return get(variableRoute(key.Path), { namespace: key.Namespace }).catch(() => stored);
+/** @param {Variable} stored */
+const valuesOf = (stored) => valuesIn(stored.Items ? rowsOf(stored.Items) : [], stored.Readers ?? []);
+
+/** @type {(key: VariableKey, values: Values, over?: Variable) => Promise<void>} */
+async function write({ Path, Namespace }, values, over) {
+  const items = [...values].filter(([key]) => key !== READERS);
+  const Items = Object.fromEntries(items.map(([key, value]) => [label(key), value]));
+  const hasNewReaders = values.get(READERS) !== (over && valuesOf(over).get(READERS));
+  const Readers = hasNewReaders ? namesIn(values.get(READERS) ?? "") : null;
+  try {
+    await put(variableRoute(Path), { Items, Readers }, { namespace: Namespace, cas: over?.ModifyIndex ?? 0 });
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.status !== 409) throw error;
+    // The body of this conflict is the stored variable.
+    if (JSON.parse(error.message).Lock)
+      throw new Error("A program holds the lock of this variable, and only that program can write it");
+    throw new ApiError(409, "The variable is changed all the time: try again", "conflict");
+  }
 }
 
-/** @param {{theirs: Variable, mine: Record<string, string>, isNew: boolean, isShown: boolean, onTake: () => void, onKeep: () => void}} props */
-function Conflict({ theirs, mine, isNew, isShown, onTake, onKeep }) {
-  const title = `The variable ${!theirs.ModifyIndex ? "was deleted meanwhile" : isNew ? "exists already" : "was changed meanwhile"}`;
-  const rows = theirs.Items ? differences(theirs.Items, mine) : [];
-  const side = (/** @type {string | undefined} */ value) =>
-    value === undefined ? <span class="muted">absent</span> : concealed(value, isShown);
-  /** @type {import("../../parts/list.js").Column<typeof rows[0]>[]} */
-  const columns = [
-    { title: "Key", cell: (it) => <code>{it.name}</code> },
-    { title: "Stored now", kind: "wrap", cell: (it) => side(it.one) },
-    { title: "Yours", kind: "wrap", cell: (it) => side(it.other) },
-  ];
-  const actions = (
-    <>
-      {theirs.Items && <Action onClick={onTake}>Edit the stored one</Action>}
-      <Action kind="danger" onClick={onKeep}>
-        Write mine
-      </Action>
-    </>
-  );
-  return (
-    <>
-      <div role="alert">
-        <Notice tone="warn" title={title} actions={actions}>
-          <p>Nothing was saved.</p>
-        </Notice>
-      </div>
-      {rows.length > 0 && <Table label="Differences" columns={columns} rows={rows} rowKey={(it) => it.name} />}
-    </>
-  );
-}
+/** @type {(key: VariableKey, isShown: boolean) => Editable<Variable>} */
+const editable = (key, isShown) => ({
+  name: `The variable ${key.Path}`,
+  read: () => get(variableRoute(key.Path), { namespace: key.Namespace }),
+  valuesOf,
+  write: (values, over) => write(key, values, over),
+  label,
+  show: (name, value) => concealed(value, isShown || name === READERS),
+  canReturn: true,
+});
 
-function PathFields() {
-  const { data } = useRead("/namespaces");
-  const chosen = namespace() === "*" ? "default" : namespace();
-  const names = [...new Set([chosen, ...(data ?? []).map((it) => it.Name)])];
+/** @param {{draft: Draft, change: (fields: Partial<Draft>) => void}} props */
+function PathFields({ draft, change }) {
+  const namespace = draft.namespace || ownNamespace();
+  const names = [...new Set([namespace, ...knownNamespaces.value])].sort();
   return (
     <div class="field-pair">
       <Field
         label="Path"
-        name="path"
         required
         pattern="[\w~\-]+(/[\w~\-]+)*"
         title="Letters, digits, - _ ~ and single slashes between them"
-        defaultValue={param("path")}
+        value={draft.path}
+        onInput={(event) => change({ path: event.currentTarget.value })}
         hint="The tasks of job web read nomad/jobs/web without a policy."
       />
-      <Field label="Namespace" name="namespace" options={names.map((name) => [name])} />
+      <Field
+        label="Namespace"
+        options={names.map((name) => [name])}
+        value={namespace}
+        onChange={(event) => change({ namespace: event.currentTarget.value })}
+      />
     </div>
   );
 }
 
+/** @param {{row: Item, number: number, isShown: boolean, onChange: (row: Item) => void, onRemove?: () => void}} props */
+const ItemRow = ({ row, number, isShown, onChange, onRemove }) => (
+  <div class="item-row">
+    <input
+      aria-label={`Key ${number}`}
+      placeholder="Key"
+      required
+      autocomplete="off"
+      value={row.name}
+      onInput={(event) => onChange({ ...row, name: event.currentTarget.value })}
+    />
+    <textarea
+      aria-label={`Value ${number}`}
+      placeholder="Value"
+      rows={1}
+      class={isShown ? "" : "concealed"}
+      autocomplete="off"
+      spellcheck={false}
+      value={asShown(row.value)}
+      onInput={(event) => onChange({ ...row, value: withEdit(row.value, event.currentTarget.value) })}
+    />
+    <button type="button" class="button" aria-label={`Remove key ${number}`} disabled={!onRemove} onClick={onRemove}>
+      Remove
+    </button>
+  </div>
+);
+
+/** @type {(stored?: Variable) => Draft} */
+const draftOf = (stored) => ({
+  base: stored && valuesOf(stored),
+  path: stored?.Path ?? param("path"),
+  namespace: stored?.Namespace ?? "",
+  rows: rowsOf(stored?.Items),
+  readers: stored?.Readers?.join(", ") ?? "",
+});
+
 /** @param {{stored?: Variable}} props Without `stored`, it creates a variable. */
 export function Editor({ stored }) {
-  const [base, setBase] = useState(stored);
-  const [rows, setRows] = useState(() => rowsOf(stored?.Items));
+  const [initial] = useState(() => draftOf(stored));
+  const name = stored ? `variable ${stored.Path}@${stored.Namespace}` : `new variable ${param("path")}`;
+  const [draft = initial, setDraft] = /** @type {typeof useDraft<Draft>} */ (useDraft)(name);
   const [isShown, setShown] = useState(!stored);
-  const [conflict, setConflict] = useState(/** @type {Variable | null} */ (null));
-  const [readers, setReaders] = useState(stored?.Readers?.join(", ") ?? "");
-  const Readers = readers.split(/[\s,]+/).filter(Boolean);
-  // Servers of older releases take no readers at all.
-  const hasNewReaders = Readers.join() !== (base?.Readers ?? []).join();
-  const Items = Object.fromEntries(rows.map((it) => [it.name, it.value]));
+  const { base, rows, readers } = draft;
+  const change = (/** @type {Partial<Draft>} */ fields) => setDraft({ ...draft, ...fields });
   const repeated = rows.find((it, index) => it.name && rows.findIndex((other) => other.name === it.name) < index);
 
-  /** @type {(key: VariableKey, over?: Variable) => void} */
-  const save = (key, over) =>
-    ask({
-      title: `Save ${key.Path}?`,
-      body: (
-        <>
-          <ul class="plain-list">
-            {differences(over?.Items ?? {}, Items).map(({ name, one, other }) => (
-              <li>
-                {one === undefined ? "Adds" : other === undefined ? "Removes" : "Changes"} <code>{name}</code>
-              </li>
-            ))}
-            {hasNewReaders && <li>Sets its readers to {Readers.join(", ") || "none"}</li>}
-          </ul>
-          <p>Tasks whose templates read it get the new values, and by default restart.</p>
-        </>
-      ),
-      action: "Save",
-      run: async () => {
-        try {
-          await put(
-            variableRoute(key.Path),
-            { Items, Readers: hasNewReaders ? Readers : null },
-            { namespace: key.Namespace, cas: over?.ModifyIndex ?? 0 },
-          );
-        } catch (error) {
-          return setConflict(await conflictingVariable(key, error));
-        }
-        navigate(variableLink(key));
-        return `Saved ${key.Path}`;
-      },
-    });
-  const submit = submitted((form) => {
-    const key = stored ?? { Path: entered(form, "path"), Namespace: entered(form, "namespace") };
-    save(key, base?.Path === key.Path && base.Namespace === key.Namespace ? base : undefined);
-  });
-  /** @type {(row: Item, field: "name" | "value") => (event: {currentTarget: {value: string}}) => void} */
-  const change = (row, field) => (event) =>
-    setRows((last) => last.map((it) => (it.id === row.id ? { ...it, [field]: event.currentTarget.value } : it)));
+  const save = () => {
+    const key = { Path: draft.path, Namespace: draft.namespace || ownNamespace() };
+    const mine = valuesIn(rows, namesIn(readers));
+    const body = (
+      <>
+        <Changes base={base ?? new Map()} mine={mine} label={label} />
+        <p>Tasks whose templates read it get the new values, and by default restart.</p>
+      </>
+    );
+    const done = () => {
+      setDraft(undefined);
+      navigate(variableLink(key));
+      return `Saved ${key.Path}`;
+    };
+    askToSave(
+      { title: `Save ${key.Path}?`, body, action: "Save" },
+      { editable: () => editable(key, isShown), base, mine: () => mine, done },
+    );
+  };
 
   return (
-    <form class="form stack card padded" onSubmit={submit}>
-      {conflict && (
-        <Conflict
-          theirs={conflict}
-          mine={Items}
-          isNew={!stored}
-          isShown={isShown}
-          onKeep={() => save(conflict, conflict)}
-          onTake={() => (
-            setBase(conflict),
-            setRows(rowsOf(conflict.Items)),
-            setReaders(conflict.Readers?.join(", ") ?? ""),
-            setConflict(null)
-          )}
-        />
-      )}
-      {!stored && <PathFields />}
+    <form class="form stack card padded" onSubmit={submitted(save)}>
+      {!stored && <PathFields draft={draft} change={change} />}
       <p>Keys and values</p>
       {rows.map((row, index) => (
-        <div class="item-row" key={row.id}>
-          <input
-            aria-label={`Key ${index + 1}`}
-            placeholder="Key"
-            required
-            autocomplete="off"
-            value={row.name}
-            onInput={change(row, "name")}
-          />
-          <textarea
-            aria-label={`Value ${index + 1}`}
-            placeholder="Value"
-            rows={1}
-            class={isShown ? "" : "concealed"}
-            autocomplete="off"
-            spellcheck={false}
-            value={row.value}
-            onInput={change(row, "value")}
-          />
-          <button
-            type="button"
-            class="button"
-            aria-label={`Remove key ${index + 1}`}
-            disabled={rows.length === 1}
-            onClick={() => setRows(rows.filter((it) => it !== row))}
-          >
-            Remove
-          </button>
-        </div>
+        <ItemRow
+          key={row.id}
+          row={row}
+          number={index + 1}
+          isShown={isShown}
+          onChange={(changed) => change({ rows: rows.with(index, changed) })}
+          onRemove={rows.length > 1 ? () => change({ rows: rows.toSpliced(index, 1) }) : undefined}
+        />
       ))}
       {repeated && (
         <p class="toned bad" role="alert">
@@ -199,7 +179,7 @@ export function Editor({ stored }) {
         </p>
       )}
       <div class="row">
-        <button type="button" class="button" onClick={() => setRows([...rows, ...rowsOf()])}>
+        <button type="button" class="button" onClick={() => change({ rows: [...rows, ...rowsOf()] })}>
           Add a key
         </button>
         {showButton(isShown, setShown)}
@@ -207,11 +187,11 @@ export function Editor({ stored }) {
       <Field
         label="Readers"
         value={readers}
-        onInput={(event) => setReaders(event.currentTarget.value)}
+        onInput={(event) => change({ readers: event.currentTarget.value })}
         hint="Further jobs of the namespace that may read it under access control, such as: web, dump"
       />
       <div class="row end">
-        <a class="button" href={stored ? variableLink(stored) : folderLink("")}>
+        <a class="button" href={stored ? variableLink(stored) : folderLink("")} onClick={() => setDraft(undefined)}>
           Cancel
         </a>
         <button class="button primary" disabled={!!repeated}>
