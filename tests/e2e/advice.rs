@@ -98,8 +98,11 @@ fn a_paused_deployment_goes_on_and_its_canaries_are_promoted() {
     job.wait_for_reason("awaits_promotion");
     let deployment = job.dev.api().get("/v1/job/it/deployment?namespace=shop").unwrap();
     job.orch(&format!("deployment pause {}", deployment["ID"].as_str().unwrap()));
-    job.follow_advice("paused_deployment");
-    job.follow_advice("awaits_promotion");
+    // The first command follows the deployment to its end, which needs the second.
+    std::thread::scope(|scope| {
+        scope.spawn(|| job.follow_advice("paused_deployment"));
+        job.follow_advice("awaits_promotion");
+    });
     job.wait_for_reason("running");
 }
 

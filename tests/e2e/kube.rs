@@ -223,14 +223,13 @@ fn a_persistent_volume_goes_to_a_claim_of_one_namespace() {
 
 #[test]
 fn an_unchanged_workload_with_a_problem_fails_the_command() {
-    let app = App::new(&APP.replace("VERSION", "1"));
+    // Without a node, a DaemonSet has no deployment that the command could follow, and fail by.
+    let app = App::new(&APP.replace("VERSION", "1").replace("kind: Deployment", "kind: DaemonSet"));
     assert_eq!(app.apply(), ["web"]);
-    // Otherwise the command would follow the deployment, and fail by that.
-    let deployment = wait_for("the deployment exists", super::SOON, || {
-        let found = app.cluster.api().get("/v1/job/web/deployment")?;
-        Ok(found["ID"].as_str().context("there is none")?.to_owned())
+    wait_for("the scheduler has found no node", super::SOON, || {
+        let why = app.cluster.api().get("/v1/orch/job/web/why")?;
+        (why["Health"] == "waiting").then_some(()).context(why)
     });
-    app.show(&["deployment", "pause", &deployment]);
     let output = app.run(&["apply"]);
     assert!(output.status == Some(1) && output.stderr.contains("Job web is waiting: "), "{output:?}");
 }

@@ -91,9 +91,15 @@ fn signing_in_and_access_control() {
 }
 
 #[test]
-fn forms_meet_taken_names_expired_tokens_lost_answers_and_second_tabs() {
+fn forms_meet_taken_names_expired_tokens_and_lost_answers() {
     let cluster = Cluster::empty();
     browse("forms", &cluster, &dev(&cluster, "acl { enabled = true }"), &[]);
+}
+
+#[test]
+fn editors_meet_second_tabs_and_sign_outs() {
+    let cluster = Cluster::empty();
+    browse("edits", &cluster, &dev(&cluster, "acl { enabled = true }"), &[]);
 }
 
 #[test]

@@ -74,7 +74,7 @@ browse("a notifier is added, muted and deleted, and its URL is not shown", async
   await page.goto("");
   await navigate(page, "Notifiers");
   await page.getByRole("button", { name: "Add a notifier" }).first().click();
-  await page.getByRole("dialog").getByLabel("Name").fill("team");
+  await page.getByRole("dialog").getByLabel("Name", { exact: true }).fill("team");
   await page.getByRole("dialog").getByLabel("URL").fill("http://127.0.0.1:9/s3cret");
   await confirm(page, "Add");
   await page.getByRole("button", { name: "Mute team" }).click();

@@ -113,7 +113,7 @@ browse("services show their instances, routes and certificates", async (page) =>
     .filter({ hasText: /days.*Example-CA/ })
     .getByText(expires)
     .waitFor();
-  await row(page, "broken").getByText("It has no certificate in PEM").waitFor();
+  await row(page, "broken").getByText("has no certificate in PEM").waitFor();
 });
 
 browse("a variable is created, hides its values, and asks about a value that was changed meanwhile", async (page) => {

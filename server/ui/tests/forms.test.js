@@ -1,14 +1,9 @@
-// Each form meets a name that exists, an expired token, a frozen agent, a lost answer, and an edit in a second tab.
-// The agent has access control, and is not bootstrapped.
+// Each form meets an expired token, a frozen agent or a lost answer, and a name that exists.
 import assert from "node:assert/strict";
-import { api, browse, eventually, runJob } from "./harness.js";
-import "./merge.test.js";
+import { field, openSignedIn, press, signIn, typing } from "./form_steps.js";
+import { api, browse, runJob } from "./harness.js";
 
 /** @import {Locator, Page, Route} from "playwright-core" */
-
-process.env.ORCH_TOKEN = (await api("/acl/bootstrap", { method: "PUT" })).SecretID;
-const RULES = 'node { policy = "read" }';
-await api("/acl/policy/base", { body: { Rules: RULES } });
 
 /** @type {(id: string, job?: string) => string} */
 const spec = (id, job = "") => `job "${id}" {
@@ -27,11 +22,6 @@ const spec = (id, job = "") => `job "${id}" {
 await runJob(spec("scaled"));
 await runJob(spec("worker", 'type = "batch"\n parameterized {}'));
 
-/** @type {(page: Page, label: string) => Locator} */
-const field = (page, label) => page.getByLabel(label, { exact: true }).last();
-/** @type {(within: Page | Locator, name: string) => Promise<void>} */
-const press = (within, name) => within.getByRole("button", { name, exact: true }).first().click();
-
 /** @type {(route: string, name: string) => Promise<any[]>} */
 const named = async (route, name) => (await api(route)).filter((/** @type {any} */ it) => it.Name === name);
 
@@ -46,11 +36,6 @@ const named = async (route, name) => (await api(route)).filter((/** @type {any} 
  * @property {() => Promise<unknown[]>} stored What the form has written: one element, which shows each further write.
  * @property {(page: Page) => Promise<unknown>} [differ] Changes the filled form, except for the name. Without it, a name may repeat.
  */
-
-/** @type {(fields: Record<string, string>) => (page: Page) => Promise<void>} */
-const typing = (fields) => async (page) => {
-  for (const [label, text] of Object.entries(fields)) await field(page, label).fill(text);
-};
 
 /** @type {(noun: string, part: string, route: string, more?: Form["fill"]) => Form} */
 const accessForm = (noun, part, route, more) => ({
@@ -162,21 +147,6 @@ const FORMS = [
   },
 ];
 
-/** @param {Page} page Signs in on the page for that. Returns the function that ends the token. */
-async function signIn(page) {
-  const { AccessorID, SecretID } = await api("/acl/token", { body: { Name: "user", Type: "management" } });
-  await page.getByLabel("Secret ID of a token").fill(SecretID);
-  await page.getByLabel("Secret ID of a token").press("Enter");
-  await page.getByRole("link", { name: "user", exact: true }).waitFor();
-  return () => api(`/acl/token/${AccessorID}`, { method: "DELETE" });
-}
-
-/** @type {(page: Page, address: string) => Promise<() => Promise<unknown>>} */
-async function openSignedIn(page, address) {
-  await page.goto(`settings/tokens?back=/ui/${address}`);
-  return signIn(page);
-}
-
 /**
  * Presses a button of the dialog. The agent gets the write, and the page does not get the answer.
  * @type {(page: Page, action: string, end: (route: Route) => Promise<unknown>) => Promise<void>}
@@ -216,7 +186,7 @@ for (const [index, form] of FORMS.entries()) {
     await page.getByRole("link", { name: "user", exact: true, includeHidden: true }).waitFor();
     assert.deepEqual(await form.stored(), []);
 
-    // The forms differ in what they repeat, and not in how the first attempt ends.
+    // Both end in the same error of one function, so each form meets one of them.
     const freeze = () => page.clock.fastForward("01:00");
     await pressUnanswered(page, form.action, index % 2 ? freeze : (route) => route.abort());
     const written = await form.stored();
@@ -233,126 +203,3 @@ for (const [index, form] of FORMS.entries()) {
     assert.deepEqual(await form.stored(), written);
   });
 }
-
-/**
- * @typedef {object} Edit
- * @property {string} name
- * @property {() => Promise<{address: string, route: string}>} create
- * @property {string} label The field that both tabs change.
- * @property {(stored: any) => string} value Its stored value.
- * @property {(page: Page) => Promise<unknown>} other Changes another field.
- * @property {(stored: any) => boolean} hasOther
- */
-
-await api("/acl/policy/second", { body: { Rules: RULES } });
-await api("/quota", { body: { Name: "small", Limits: [{ Region: "global", RegionLimit: { MemoryMB: 2048 } }] } });
-
-/** @type {(route: string, address: string, body: object, id?: string) => Edit["create"]} `id` is the field that ends both. */
-const creating = (route, address, body, id) => async () => {
-  const created = await api(route, { body });
-  const end = id ? `/${created[id]}` : "";
-  return { route: route + end, address: address + end };
-};
-
-/** @param {Page} page */
-const tickSecond = (page) => page.getByRole("checkbox", { name: "second" }).check();
-
-/** @type {Edit[]} */
-const EDITS = [
-  {
-    name: "variable",
-    create: creating("/var/edited", "variables/var/edited@default/edit", { Items: { a: "1", b: "1" } }),
-    label: "Value 1",
-    value: (it) => it.Items.a,
-    other: typing({ "Value 2": "other" }),
-    hasOther: (it) => it.Items.b === "other",
-  },
-  {
-    name: "policy",
-    create: creating("/acl/policy/edited", "administration/policies/edited", { Rules: RULES }),
-    label: "Description",
-    value: (it) => it.Description,
-    other: typing({ Rules: 'node { policy = "deny" }' }),
-    hasOther: (it) => it.Rules.includes("deny"),
-  },
-  {
-    name: "role",
-    create: creating("/acl/role", "administration/roles", { Name: "edited", Policies: [{ Name: "base" }] }, "ID"),
-    label: "Description",
-    value: (it) => it.Description,
-    other: tickSecond,
-    hasOther: (it) => it.Policies.length === 2,
-  },
-  {
-    name: "token",
-    create: creating("/acl/token", "administration/tokens", { Type: "client", Policies: ["base"] }, "AccessorID"),
-    label: "Name",
-    value: (it) => it.Name,
-    other: tickSecond,
-    hasOther: (it) => it.Policies.length === 2,
-  },
-  {
-    name: "namespace",
-    create: creating("/namespace/edited", "administration/namespaces/edited", {}),
-    label: "Description",
-    value: (it) => it.Description,
-    other: typing({ Quota: "small" }),
-    hasOther: (it) => it.Quota === "small",
-  },
-];
-
-/** @param {Page} page */
-async function save(page) {
-  await press(page, "Save");
-  await press(page.getByRole("dialog"), "Save");
-}
-
-for (const edit of EDITS) {
-  browse(`two tabs edit a ${edit.name}, and the draft of one outlasts its token`, async (page) => {
-    const { address, route } = await edit.create();
-    const expire = await openSignedIn(page, address);
-    await field(page, edit.label).fill("mine");
-
-    await expire();
-    const second = await page.context().newPage();
-    await openSignedIn(second, address);
-    await field(second, edit.label).fill("theirs");
-    await edit.other(second);
-    await save(second);
-    await second.getByRole("status").getByText("Saved").waitFor();
-
-    assert.equal(await field(page, edit.label).inputValue(), "mine");
-    await save(page);
-    await page.getByRole("radio", { name: "Write mine" }).check();
-    assert.equal(edit.value(await api(route)), "theirs");
-    await press(page.getByRole("dialog"), "Save");
-    await page.getByRole("status").getByText("Saved").waitFor();
-    const stored = await api(route);
-    assert.deepEqual([edit.value(stored), edit.hasOther(stored)], ["mine", true]);
-  });
-}
-
-browse("a sign-out discards the drafts of all tabs", async (page) => {
-  await openSignedIn(page, "variables/new");
-  await field(page, "Value 1").fill("secret");
-  const second = await page.context().newPage();
-  await second.goto("settings/tokens");
-  await press(second, "Sign out");
-  await signIn(page);
-  assert.equal(await field(page, "Value 1").inputValue(), "");
-});
-
-browse("a page says so when its agent is frozen, and when it answers again", async (page) => {
-  await page.clock.install();
-  await openSignedIn(page, "servers");
-  await page.getByText("live", { exact: true }).waitFor();
-  await page.route("**/v1/**", () => {});
-  await eventually("a request has passed its deadline", async () => {
-    await page.clock.fastForward("00:15");
-    return page.getByText(/What you see is .* old/).isVisible();
-  });
-  await page.getByText("offline", { exact: true }).waitFor();
-  await page.unroute("**/v1/**");
-  await page.clock.fastForward("00:15");
-  await page.getByText("live", { exact: true }).waitFor();
-});

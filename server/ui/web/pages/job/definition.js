@@ -283,10 +283,12 @@ function Divergence({ job, written, onLeave }) {
   }
   if (!diff || diff.Type === "None") return null;
   return (
-    <Notice tone="warn" title="The job differs from its text" actions={asJson}>
-      <p>Running the text also makes these changes:</p>
-      <JobChanges diff={diff} />
-    </Notice>
+    <Section title="The job differs from its text" aside={asJson}>
+      <div class="stack">
+        <Notice tone="warn" title="Running the text also makes these changes" />
+        <JobChanges diff={diff} />
+      </div>
+    </Section>
   );
 }
 
