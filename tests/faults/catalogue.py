@@ -415,6 +415,8 @@ def secret_is_deleted_before_a_new_instance(shop: Shop) -> Steps:
     shop.orch("job", "scale", "-detach", "web", "3")
     yield WEB
     shop.orch("var", "put", "nomad/jobs/web", "key=secret")
+    # The deployment has passed its deadline meanwhile, and stays failed until it is tried again.
+    shop.orch("job", "retry", "-detach", "web")
 
 
 @fault()
