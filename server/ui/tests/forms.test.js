@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { field, openSignedIn, press, signIn, typing } from "./form_steps.js";
 import { api, browse, runJob } from "./harness.js";
 
-/** @import {Locator, Page, Route} from "playwright-core" */
+/** @import {Page, Route} from "playwright-core" */
 
 /** @type {(id: string, job?: string) => string} */
 const spec = (id, job = "") => `job "${id}" {
