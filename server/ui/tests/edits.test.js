@@ -1,6 +1,6 @@
 // Each editor meets an edit in a second tab and an expired token; and a page meets a sign-out and a frozen agent.
 import assert from "node:assert/strict";
-import { field, openSignedIn, press, RULES, signIn, typing } from "./form_steps.js";
+import { field, hasToken, openSignedIn, press, RULES, signIn, typing } from "./form_steps.js";
 import { api, browse, eventually } from "./harness.js";
 import "./merge.test.js";
 
@@ -87,13 +87,14 @@ for (const edit of EDITS) {
 
     await expire();
     const second = await page.context().newPage();
-    await openSignedIn(second, address);
+    await openSignedIn(second, address, "second");
     await field(second, edit.label).fill("theirs");
     await edit.other(second);
     await save(second);
     await second.getByRole("status").getByText("Saved").waitFor();
 
     await page.bringToFront();
+    await hasToken(page, "second");
     assert.equal(await field(page, edit.label).inputValue(), "mine");
     await save(page);
     await page.getByRole("radio", { name: "Write mine" }).check();

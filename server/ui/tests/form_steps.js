@@ -17,17 +17,20 @@ export const typing = (fields) => async (page) => {
   for (const [label, text] of Object.entries(fields)) await field(page, label).fill(text);
 };
 
-/** @param {Page} page Signs in on the page for that. Returns the function that ends the token. */
-export async function signIn(page) {
-  const { AccessorID, SecretID } = await api("/acl/token", { body: { Name: "user", Type: "management" } });
+/** @type {(page: Page, name: string) => Promise<void>} Waits until the top bar names this token. */
+export const hasToken = (page, name) => page.getByRole("link", { name, exact: true, includeHidden: true }).waitFor();
+
+/** @param {Page} page Signs in on the page for that, with a new token. Returns the function that ends the token. */
+export async function signIn(page, Name = "user") {
+  const { AccessorID, SecretID } = await api("/acl/token", { body: { Name, Type: "management" } });
   await page.getByLabel("Secret ID of a token").fill(SecretID);
   await page.getByLabel("Secret ID of a token").press("Enter");
-  await page.getByRole("link", { name: "user", exact: true }).waitFor();
+  await hasToken(page, Name);
   return () => api(`/acl/token/${AccessorID}`, { method: "DELETE" });
 }
 
-/** @type {(page: Page, address: string) => Promise<() => Promise<unknown>>} */
-export async function openSignedIn(page, address) {
+/** @type {(page: Page, address: string, name?: string) => Promise<() => Promise<unknown>>} */
+export async function openSignedIn(page, address, name) {
   await page.goto(`settings/tokens?back=/ui/${address}`);
-  return signIn(page);
+  return signIn(page, name);
 }

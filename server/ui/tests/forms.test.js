@@ -1,6 +1,6 @@
 // Each form meets an expired token, a frozen agent or a lost answer, and a name that exists.
 import assert from "node:assert/strict";
-import { field, openSignedIn, press, signIn, typing } from "./form_steps.js";
+import { field, hasToken, openSignedIn, press, signIn, typing } from "./form_steps.js";
 import { api, browse, runJob } from "./harness.js";
 
 /** @import {Page, Route} from "playwright-core" */
@@ -181,9 +181,9 @@ for (const [index, form] of FORMS.entries()) {
     await press(dialog, form.action);
     const opened = page.context().waitForEvent("page");
     await dialog.getByRole("link", { name: "Sign in, in a new tab" }).click();
-    await signIn(await opened);
+    await signIn(await opened, "second");
     await (await opened).close();
-    await page.getByRole("link", { name: "user", exact: true, includeHidden: true }).waitFor();
+    await hasToken(page, "second");
     assert.deepEqual(await form.stored(), []);
 
     // Both end in the same error of one function, so each form meets one of them.
@@ -196,7 +196,7 @@ for (const [index, form] of FORMS.entries()) {
     assert.deepEqual(await form.stored(), written);
 
     if (!form.differ) return;
-    await openSignedIn(page, form.address);
+    await openSignedIn(page, form.address, "third");
     await fill(form.differ);
     await press(dialog, form.action);
     await dialog.getByText(/(exists already|already exists)/).waitFor();

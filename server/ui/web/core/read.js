@@ -80,7 +80,8 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
         if (outage && loadedAt) staleness.begin(every ? loadedAt : sentAt, outage);
         else staleness.end();
         clearTimeout(retry);
-        if (outage && !every && (loadedAt || outage.status === 0)) retry = window.setTimeout(reload, RETRY_MS);
+        const isPolledSoon = !!every && every <= RETRY_MS;
+        if (outage && !isPolledSoon && (loadedAt || outage.status === 0)) retry = window.setTimeout(reload, RETRY_MS);
         // An equal answer is not rendered again, unless it is polled: charts add a point for each.
         if (content && content === lastContent && !every) continue;
         lastContent = content;
