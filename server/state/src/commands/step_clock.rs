@@ -258,6 +258,9 @@ impl StoredTimes {
         }
         for old in state.host_volumes() {
             let mut volume = Arc::unwrap_or_clone(Arc::clone(old));
+            self.event(&mut volume.create_time);
+            // A pending volume becomes a problem by the age of this time.
+            self.event(&mut volume.modify_time);
             volume.mobility.moving.iter_mut().for_each(|moving| self.timer(&mut moving.since));
             // It is compared with the start of a drain.
             volume.mobility.failure.iter_mut().for_each(|failure| self.timer(&mut failure.time));

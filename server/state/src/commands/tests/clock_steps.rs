@@ -3,6 +3,7 @@
 use orch_model::acl::AclToken;
 use orch_model::job::PeriodicConfig;
 use orch_model::node::DrainDeadline;
+use orch_model::volume::{HostVolume, VolumeState};
 use orch_model::{Nanos, Node};
 
 use super::*;
@@ -151,4 +152,15 @@ fn a_clock_that_is_behind_goes_on_after_what_may_have_expired_before_a_crash() {
     let resumed =
         |seconds| log.state.resumed_time(log.state.now().plus(Nanos::from_secs(seconds))).since(log.state.now());
     assert_eq!([HOUR, -1, -HOUR].map(resumed), [Nanos::from_secs(HOUR), Nanos::ZERO, crate::UNSTORED_TIME]);
+}
+
+#[test]
+fn a_volume_that_was_created_in_a_wrong_year_ages_from_the_correction_on() {
+    let mut log = log();
+    log.step_clock(YEAR);
+    let volume = HostVolume { node_id: node_id(1), state: VolumeState::Pending, ..testing::host_volume(1, "data") };
+    assert_eq!(rejected(&log.apply(Command::PutHostVolume(Box::new(PutHostVolume { volume })))), None);
+    log.step_clock(-YEAR);
+    let stored = log.state.host_volumes().next().unwrap();
+    assert_eq!([stored.create_time, stored.modify_time], [at(log.now); 2]);
 }
