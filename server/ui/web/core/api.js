@@ -84,7 +84,9 @@ export async function request(route, { method, params, body, signal, secret = to
   const deadlineMs = options.deadlineMs ?? DEADLINES_MS[method ?? "GET"];
   const response = await fetchWithin(deadlineMs, url, { method, headers, body: text, signal, cache: "no-store" });
   if (!response) {
-    const outcome = write ? ". It may have made the change, and does not make it twice if you try again here" : "";
+    const outcome = write
+      ? ". It may have made the change. If you try again here, it is made once, unless the agent has restarted"
+      : "";
     throw new ApiError(0, `The agent does not answer${outcome}`);
   }
   // A proxy answers with such a status if it has lost the agent's response.
