@@ -1,7 +1,7 @@
 // Each editor meets an edit in a second tab and an expired token; and a page meets a sign-out and a frozen agent.
 import assert from "node:assert/strict";
 import { field, hasToken, openSignedIn, press, RULES, signIn, typing } from "./form_steps.js";
-import { api, browse, eventually } from "./harness.js";
+import { api, browse, eventually, orch, pollOften } from "./harness.js";
 import "./merge.test.js";
 
 /** @import {Page} from "playwright-core" */
@@ -130,4 +130,57 @@ browse("a page says so when its agent is frozen, and when it answers again", asy
   await page.unroute("**/v1/**");
   await page.clock.fastForward("00:15");
   await page.getByText("live", { exact: true }).waitFor();
+});
+
+browse("a page says so when one of its reads fails, until that succeeds again", async (page) => {
+  await pollOften(page);
+  await openSignedIn(page, "notifiers");
+  await page.getByText("No notifiers").waitFor();
+  await page.route("**/v1/orch/notifiers?*", (route) => route.fulfill({ status: 502, body: "the proxy has failed" }));
+  await page.getByText(/A part of this page is .* old/).waitFor();
+  await page.getByText("not current", { exact: true }).waitFor();
+  await page.unroute("**/v1/orch/notifiers?*");
+  await page.getByText("live", { exact: true }).waitFor();
+});
+
+browse("a token expires after a number of days", async (page) => {
+  await openSignedIn(page, "administration/tokens/new");
+  await typing({ Name: "daily", "Expires after": "1d" })(page);
+  await page.getByRole("checkbox", { name: "base" }).check();
+  await press(page, "Create");
+  await press(page.getByRole("dialog"), "Create");
+  await page.getByText("Copy it now").waitFor();
+  const created = (await api("/acl/tokens")).find((/** @type {any} */ it) => it.Name === "daily");
+  assert.equal(Date.parse(created.ExpirationTime) - Date.parse(created.CreateTime), 86_400_000);
+});
+
+browse("a form begins in the only namespace of its user", async (page) => {
+  await api("/namespace/team", { body: {} });
+  await api("/acl/policy/team", { body: { Rules: 'namespace "team" { policy = "write" }' } });
+  const { SecretID } = await api("/acl/token", { body: { Type: "client", Policies: ["team"] } });
+  await page.goto("settings/tokens?back=/ui/notifiers");
+  await page.getByLabel("Secret ID of a token").fill(SecretID);
+  await page.getByLabel("Secret ID of a token").press("Enter");
+  await press(page, "Add a notifier");
+  await page.getByRole("dialog").locator("option:checked", { hasText: "team" }).waitFor({ state: "attached" });
+});
+
+browse("a job whose text reads a file is edited as JSON", async (page) => {
+  const input = `job "reads" {
+    type = "batch"
+    parameterized {}
+    meta { text = md5(file("${process.argv[1]}")) }
+    task "main" {
+      driver = "mock_driver"
+      config {}
+    }
+  }`;
+  await orch(["job", "run", "-detach", "-"], { input });
+  await openSignedIn(page, "jobs/reads/definition");
+  await press(page, "Edit");
+  await page.getByText("The agent cannot read this text").waitFor();
+  await press(page, "Edit the full JSON instead");
+  await page.getByRole("textbox", { name: "Job text" }).getByText('"ID": "reads"').waitFor();
+  await press(page, "Plan");
+  await page.getByText("Plan for the existing job reads").waitFor();
 });

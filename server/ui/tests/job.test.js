@@ -498,4 +498,5 @@ browse("a recommendation is dismissed, and another applied", async (page) => {
   await page.getByRole("region", { name: "Task sizes" }).waitFor({ state: "detached" });
   const { CPU, MemoryMB } = (await api("/job/sized")).TaskGroups[0].Tasks[0].Resources;
   assert.deepEqual([CPU, MemoryMB], [10, 32]);
+  assert.match((await api("/job/sized/submission?version=1")).Source, /^job "sized"/);
 });

@@ -217,7 +217,7 @@ function TokenFields(form) {
           value={type}
           onChange={(event) => form.set("Type", event.currentTarget.value)}
         />
-        {form.isNew && <Text form={form} name="Expires after" placeholder="never" hint="Such as 30m, 8h or 7d." />}
+        {form.isNew && <Text form={form} name="Expires after" placeholder="never" hint="Such as 30m, 8h or 1d." />}
       </div>
       {type === "client" && (
         <>
