@@ -76,6 +76,8 @@ pub struct RaftNode {
     /// Cancelled when the log or the Raft core has failed and the process must end.
     pub(super) failed: CancellationToken,
     pending_proposals: AtomicUsize,
+    /// Held during a change of the members. Raft refuses a change while another is in progress.
+    membership_turn: tokio::sync::Mutex<()>,
     pub(crate) follower_reserves: super::reserve::FollowerReserves,
 }
 
@@ -156,8 +158,14 @@ impl RaftNode {
             failed,
             memory: orch_host::cgroup::own_memory(),
             pending_proposals: AtomicUsize::new(0),
+            membership_turn: tokio::sync::Mutex::default(),
             follower_reserves: Default::default(),
         }))
+    }
+
+    async fn wait_for_membership_turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, ConsensusError> {
+        let turn = tokio::time::timeout(LEADER_TIMEOUT, self.membership_turn.lock()).await;
+        turn.map_err(|_| ConsensusError::Busy("another change of the cluster's servers is still in progress".into()))
     }
 
     pub fn store(&self) -> &Arc<Store> {
@@ -396,6 +404,7 @@ impl Consensus for RaftNode {
     }
 
     async fn add_learner(&self, id: RaftId, member: Member) -> Result<(), ConsensusError> {
+        let _turn = self.wait_for_membership_turn().await?;
         let known = self.members().into_iter().find(|status| status.id == id);
         let result = match known {
             Some(status) if status.member == member => return Ok(()),
@@ -409,12 +418,14 @@ impl Consensus for RaftNode {
     }
 
     async fn promote(&self, ids: Vec<RaftId>) -> Result<(), ConsensusError> {
+        let _turn = self.wait_for_membership_turn().await?;
         let ids: BTreeSet<u64> = ids.into_iter().map(|id| id.0).collect();
         let change = ChangeMembers::AddVoterIds(ids);
         self.raft.change_membership(change, true).await.map(|_| ()).map_err(membership_error)
     }
 
     async fn remove(&self, id: RaftId) -> Result<(), ConsensusError> {
+        let _turn = self.wait_for_membership_turn().await?;
         let ids = BTreeSet::from([id.0]);
         let voter = self.members().iter().any(|status| status.id == id && status.voter);
         if voter {

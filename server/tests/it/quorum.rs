@@ -90,3 +90,17 @@ async fn a_member_without_its_log_does_not_start() {
     let error = orch_server::Server::start(members[0].config.clone()).await.unwrap_err().to_string();
     assert!(error.contains("raft is damaged: the log of this server is gone"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_of_the_members_at_the_same_time_take_turns() {
+    let members = servers(5).await;
+    let leader = members[leader_of(&members).await].plane();
+    wait_for_certificates(&members).await;
+    let peers = async || leader.raft_configuration(Consistency::Stale).await.unwrap().servers;
+    wait_for("all servers are members", || async { peers().await.len() == 5 }).await;
+    let mut followers = peers().await;
+    followers.retain(|server| !server.leader);
+    let (first, second) = tokio::join!(leader.remove_peer(&followers[0].id), leader.remove_peer(&followers[1].id));
+    first.unwrap();
+    second.unwrap();
+}
