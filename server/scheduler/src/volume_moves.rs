@@ -152,6 +152,9 @@ fn try_node(
     if volumes.iter().any(|volume| volume.node_id == node.id) {
         return Err("it is there already".into());
     }
+    if node.described.has_full_disk() {
+        return Err("its disk is full".into());
+    }
     let refusal = volumes.iter().find_map(|volume| rejection_of(state, &VolumeRequirements::of(volume, None), node));
     refusal.map_or(Ok(()), Err)?;
     let mut copy = state.clone();

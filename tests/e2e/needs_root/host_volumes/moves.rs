@@ -149,7 +149,13 @@ fn a_full_disk_in_either_round_leaves_the_volume_and_its_user_where_they_were() 
     let first = site.writer_on(&site.cluster.clients[0]);
     let mut writers = Vec::new();
     for _round in ["last", "first"] {
-        site.cli().assert_refused(&["volume", "move", "data"], "No space left on device");
+        // The node may have measured its disk while the partial copy of the round before filled it.
+        let refusal = wait_for("the node does not report a full disk", SOON, || {
+            let output = site.cli().run(["volume", "move", "data"]);
+            ensure!(!output.stderr.contains("its disk is full"));
+            Ok(output)
+        });
+        assert!(refusal.status == Some(1) && refusal.stderr.contains("No space left on device"), "{refusal:?}");
         writers.push(site.writer_on(&site.cluster.clients[0]));
         wait_for("the partial copy is removed", SOON, || {
             ensure!(fs::read_dir(&small)?.count() == 0);
