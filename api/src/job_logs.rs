@@ -25,18 +25,64 @@ pub struct JobLogLine {
     /// Whether the line was longer than 16 KiB, and its rest is left out.
     #[json(omit_empty)]
     pub truncated: bool,
+    /// Whether the line has no end yet. The next line of its stream is the same line, as it is then.
+    #[json(omit_empty)]
+    pub unfinished: bool,
+    /// Where the stream goes on after this line.
+    #[json(omit_empty)]
+    pub next: Option<LogPosition>,
     /// Why output is missing.
     #[json(omit_empty)]
     pub error: String,
     /// With an error: the name of the node, if the cause is that it does not answer.
     #[json(omit_empty)]
     pub silent_node: String,
+    /// The name of a silent node that answers again. Its missing lines have been sent.
+    #[json(omit_empty)]
+    pub returned_node: String,
 }
 
 impl JobLogLine {
+    /// The key of its stream in [`LogCursor::positions`].
+    pub fn stream_key(&self) -> String {
+        stream_key(&self.allocation, &self.task, &self.stream)
+    }
+
     /// Whether the line is a heartbeat. The first heartbeat follows the past lines.
     pub fn is_heartbeat(&self) -> bool {
-        self.allocation.is_empty() && self.error.is_empty()
+        self.allocation.is_empty() && self.error.is_empty() && self.returned_node.is_empty()
+    }
+}
+
+/// The key of a stream in [`LogCursor::positions`].
+pub fn stream_key(allocation: &str, task: &str, stream: &str) -> String {
+    format!("{allocation}/{task}/{stream}")
+}
+
+/// A place in the files of one stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, GoJson)]
+pub struct LogPosition {
+    /// Number of the file.
+    pub file: u64,
+    /// Bytes from the start of the file.
+    pub offset: u64,
+}
+
+/// How far a reader of a log has come.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct LogCursor {
+    /// The `Next` of the last line of each stream, by `ALLOCATION/TASK/STREAM`.
+    pub positions: BTreeMap<String, LogPosition>,
+    /// The other streams are read from this time on; `null` for all their lines.
+    pub since: Time,
+}
+
+impl LogCursor {
+    /// Moves past a line.
+    pub fn advance(&mut self, line: &JobLogLine) {
+        if let Some(next) = line.next {
+            self.positions.insert(line.stream_key(), next);
+        }
     }
 }
 
@@ -87,6 +133,8 @@ pub struct NodeLogQuery {
     pub tail: u32,
     /// Whether new lines follow the past ones.
     pub follow: bool,
+    /// Where an earlier request has ended.
+    pub cursor: Option<LogCursor>,
 }
 
 impl NodeLogQuery {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use orch_api::job_logs::{LoggedAllocation, LoggedJob};
+use orch_api::job_logs::{LogPosition, LoggedAllocation, LoggedJob, stream_key};
 use orch_driver::log_times::{self, TimeEntry};
 use orch_host::logs::Stream;
 use orch_model::{Nanos, Timestamp};
@@ -37,6 +37,9 @@ pub(crate) struct EndedLogs {
     /// The directory of the log files.
     #[serde(skip)]
     pub(crate) dir: PathBuf,
+    /// For each stream whose oldest copied file lacks its beginning: the position of the first byte in the copy.
+    #[serde(default)]
+    pub(crate) first_kept: BTreeMap<String, LogPosition>,
     /// Their size in the archive.
     bytes: u64,
 }
@@ -65,7 +68,7 @@ impl LogArchive {
 
     /// Lists the logs in `dir` until [`Self::keep`] has copied them, so that readers find them at every moment.
     pub(crate) fn announce(&self, alloc: LoggedAllocation, ended: Timestamp, dir: PathBuf) -> Arc<EndedLogs> {
-        let logs = Arc::new(EndedLogs { alloc, ended, dir, bytes: 0 });
+        let logs = Arc::new(EndedLogs { alloc, ended, dir, first_kept: BTreeMap::new(), bytes: 0 });
         self.announced.lock().insert(logs.alloc.id.clone(), Arc::clone(&logs));
         logs
     }
@@ -178,6 +181,7 @@ fn remove(dir: &Path) {
 /// Writes the end of `logs` to `unfinished`, and renames that to `target`. `None` if no task had output.
 fn copy(logs: &EndedLogs, unfinished: &Path, target: PathBuf) -> io::Result<Option<EndedLogs>> {
     let mut bytes = 0;
+    let mut first_kept = BTreeMap::new();
     for task in &logs.alloc.tasks {
         let [stdout, stderr] = Stream::BOTH.map(|stream| StreamFiles::new(&logs.dir, task, stream));
         let total = |files: &StreamFiles| -> io::Result<u64> {
@@ -185,19 +189,26 @@ fn copy(logs: &EndedLogs, unfinished: &Path, target: PathBuf) -> io::Result<Opti
         };
         // Each stream gets half, and what the other leaves: a flood on stdout must not push out the error on stderr.
         let for_stderr = total(&stderr)?.min(TASK_BYTES - total(&stdout)?.min(TASK_BYTES / 2));
-        bytes += copy_end(&stdout, TASK_BYTES - for_stderr, unfinished)? + copy_end(&stderr, for_stderr, unfinished)?;
+        for (files, budget) in [(stdout, TASK_BYTES - for_stderr), (stderr, for_stderr)] {
+            let (space, first) = copy_end(&files, budget, unfinished)?;
+            bytes += space;
+            if first.offset > 0 {
+                first_kept.insert(stream_key(&logs.alloc.id, task, &files.stream.to_string()), first);
+            }
+        }
     }
     if bytes == 0 {
         return Ok(None);
     }
-    let kept = EndedLogs { dir: target, bytes: bytes + 2 * BLOCK_BYTES, ..logs.clone() };
+    let kept = EndedLogs { dir: target, first_kept, bytes: bytes + 2 * BLOCK_BYTES, ..logs.clone() };
     fs::write(unfinished.join(DESCRIPTION), serde_json::to_vec(&kept)?)?;
     fs::rename(unfinished, &kept.dir).map(|()| Some(kept))
 }
 
-/// Copies the last `budget` bytes of a stream with their times, and returns the space that they take.
-fn copy_end(files: &StreamFiles, mut budget: u64, to: &Path) -> io::Result<u64> {
+/// Copies the last `budget` bytes of a stream with their times. Returns the space that they take, and where they begin.
+fn copy_end(files: &StreamFiles, mut budget: u64, to: &Path) -> io::Result<(u64, LogPosition)> {
     let mut space = 0;
+    let mut first = LogPosition::default();
     for (number, _) in files.sizes(0)?.into_iter().rev() {
         if budget == 0 {
             break;
@@ -222,8 +233,9 @@ fn copy_end(files: &StreamFiles, mut budget: u64, to: &Path) -> io::Result<u64> 
         copied.set_modified(UNIX_EPOCH + Duration::from_nanos(file.modified.0.max(0).cast_unsigned()))?;
         fs::write(to.join(log_times::name(&files.task, files.stream, number)), &index)?;
         space += blocks(text.len()) + blocks(index.len());
+        first = LogPosition { file: number, offset: start };
     }
-    Ok(space)
+    Ok((space, first))
 }
 
 fn blocks(bytes: usize) -> u64 {

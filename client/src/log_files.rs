@@ -41,7 +41,7 @@ impl StreamFiles {
         // After the size was read: an entry is written before the bytes that it dates.
         let dir = log_times::directory(&self.logs, &self.task);
         let index = TimeIndex::open(dir.as_deref().unwrap_or(&self.logs), &self.task, self.stream, number).ok();
-        Ok(Some(LogFile { file, size: found.len(), modified, index }))
+        Ok(Some(LogFile { file, number, size: found.len(), modified, index }))
     }
 
     pub(crate) fn name(&self, number: u64) -> String {
@@ -60,6 +60,7 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[derive(Debug)]
 pub(crate) struct LogFile {
     file: File,
+    pub(crate) number: u64,
     pub(crate) size: u64,
     pub(crate) modified: Timestamp,
     index: Option<TimeIndex>,

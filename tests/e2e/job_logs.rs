@@ -71,3 +71,41 @@ fn each_missing_log_is_listed_when_all_nodes_of_a_job_are_gone() {
     assert_eq!(logs.stderr.matches("orch: allocation ").count(), 2, "{logs:?}");
     assert!(logs.stderr.contains("no log of job \"left\" can be read"), "{logs:?}");
 }
+
+#[test]
+fn a_followed_log_equals_the_file_through_restarts_of_task_client_and_server() {
+    let mut cluster = Cluster::builder().servers(1).clients(1).start();
+    // Many lines share their time and text, and each restart meets a line without its end.
+    let script = "while [ ! -e ../alloc/done ]; do printf 'same\\nsame\\nbegun '; sleep 1.5; echo ended; done; exec sleep 100000";
+    cluster.run_job(&jobs::shell("writer", 1, script, ""));
+    let alloc = cluster.api().wait_running("writer", 1, SOON).remove(0).id;
+    let shared = cluster.clients[0].data_dir().join("alloc").join(&alloc).join("alloc");
+    let printed = cluster.dir().join("printed");
+    let stdout = std::fs::File::create(&printed).unwrap();
+    let mut follower = cluster.cli().command(["job", "logs", "-f", "writer"]).stdout(stdout).spawn().unwrap();
+    let written = || std::fs::read_to_string(shared.join("logs/main.stdout.0"));
+    let wait_for_more = || {
+        let before = written().map_or(0, |text| text.len());
+        wait_for("the command prints new lines", SOON, || {
+            ensure!(std::fs::metadata(&printed)?.len() > before as u64);
+            Ok(())
+        });
+    };
+    wait_for_more();
+    cluster.cli().ok(["alloc", "restart", &alloc]);
+    wait_for_more();
+    cluster.clients[0].kill();
+    cluster.clients[0].start();
+    wait_for_more();
+    cluster.servers[0].kill();
+    cluster.servers[0].start();
+    wait_for_more();
+    std::fs::write(shared.join("done"), "").unwrap();
+    wait_for("the command has printed the file", SOON, || {
+        let (printed, written) = (std::fs::read_to_string(&printed)?, written()?);
+        ensure!(written.ends_with("ended\n") && printed == written, "printed:\n{printed}\nwritten:\n{written}");
+        Ok(())
+    });
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+}

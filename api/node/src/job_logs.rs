@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use futures::Stream;
-use orch_api::job_logs::{JobLogLine, NodeLogLine};
+use orch_api::job_logs::{JobLogLine, NodeLogLine, NodeLogQuery};
 
 /// Bytes of text in the past lines of one answer.
 const MAX_TEXT_BYTES: usize = 16 << 20;
@@ -22,6 +22,8 @@ pub type LinePosition = (i64, i64);
 #[derive(Debug)]
 pub struct NewestLines {
     max_lines: usize,
+    /// Whether the lines continue an earlier answer, so that each line that is left out makes a gap.
+    continues: bool,
     lines: BTreeMap<LinePosition, JobLogLine>,
     bytes: usize,
     /// The newest line that was dropped. Older ones are refused, so that the result has no gap.
@@ -29,10 +31,10 @@ pub struct NewestLines {
 }
 
 impl NewestLines {
-    /// Keeps at most `max_lines`.
-    pub fn new(max_lines: u32) -> Self {
-        let max_lines = usize::try_from(max_lines).unwrap_or(usize::MAX);
-        Self { max_lines, lines: BTreeMap::new(), bytes: 0, dropped: None }
+    /// Keeps as many lines as `query` asks for.
+    pub fn new(query: &NodeLogQuery) -> Self {
+        let max_lines = usize::try_from(query.tail).unwrap_or(usize::MAX);
+        Self { max_lines, continues: query.cursor.is_some(), lines: BTreeMap::new(), bytes: 0, dropped: None }
     }
 
     /// Whether a line at `position` would be kept. If not, neither would any older one.
@@ -57,12 +59,18 @@ impl NewestLines {
         }
     }
 
-    /// The lines, oldest first, and an error after them if the limit on text has left out some.
+    /// The lines, oldest first, and an error after them if a limit has left out lines that the reader expects.
     pub fn finish(self) -> Vec<NodeLogLine> {
-        let is_cut = self.dropped.is_some() && self.lines.len() < self.max_lines;
-        let cut = || NodeLogLine::error("", "older lines are left out: an answer has at most 16 MiB of text".into());
+        let is_full = self.lines.len() >= self.max_lines;
+        let error = if is_full && self.continues {
+            Some(format!("lines are left out: more than {} were written during an interruption", self.max_lines))
+        } else if !is_full && self.dropped.is_some() {
+            Some("older lines are left out: an answer has at most 16 MiB of text".to_owned())
+        } else {
+            None
+        };
         let lines = self.lines.into_iter().map(|((order, _), line)| NodeLogLine { order, line });
-        lines.chain(is_cut.then(cut)).collect()
+        lines.chain(error.map(|error| NodeLogLine::error("", error))).collect()
     }
 }
 
@@ -72,7 +80,7 @@ mod tests {
 
     /// The orders of the kept lines, with 0 for an error.
     fn kept(max_lines: u32, lines: &[(i64, usize)]) -> Vec<i64> {
-        let mut newest = NewestLines::new(max_lines);
+        let mut newest = NewestLines::new(&NodeLogQuery { tail: max_lines, ..NodeLogQuery::default() });
         for (order, bytes) in lines {
             newest.push((*order, 0), JobLogLine { text: "x".repeat(*bytes), ..JobLogLine::default() });
         }

@@ -1,8 +1,12 @@
 //! The merged log of a job.
 
+use bytes::Bytes;
+use http::Method;
+use orch_go_json::Layout;
+
 use super::jobs::bool_text;
 use super::{Client, Error, Frames};
-use crate::job_logs::JobLogLine;
+use crate::job_logs::{JobLogLine, LogCursor};
 
 /// Selects lines of a job's log. Empty texts select everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -37,6 +41,27 @@ impl JobLogLines {
 impl Client {
     /// Streams the output of all allocations of a job and of its children, oldest first.
     pub async fn job_logs(&self, job: &str, options: &JobLogOptions) -> Result<JobLogLines, Error> {
+        self.open_job_logs(Method::GET, job, options, Bytes::new()).await
+    }
+
+    /// Like [`Self::job_logs`], from where an earlier stream with these options has ended. It is safe to repeat.
+    pub async fn resume_job_logs(
+        &self,
+        job: &str,
+        options: &JobLogOptions,
+        cursor: &LogCursor,
+    ) -> Result<JobLogLines, Error> {
+        let body = orch_go_json::to_vec(cursor, Layout::Compact).map_err(Error::Encode)?;
+        self.open_job_logs(Method::PUT, job, options, body.into()).await
+    }
+
+    async fn open_job_logs(
+        &self,
+        method: Method,
+        job: &str,
+        options: &JobLogOptions,
+        body: Bytes,
+    ) -> Result<JobLogLines, Error> {
         let tail = options.tail.map(|tail| tail.to_string()).unwrap_or_default();
         let params = [
             ("job", job),
@@ -49,6 +74,6 @@ impl Client {
             ("tail", tail.as_str()),
             ("follow", bool_text(options.follow)),
         ];
-        self.get_frames("/v1/orch/job-logs", &params).await.map(JobLogLines)
+        self.frames(method, "/v1/orch/job-logs", &params, body).await.map(JobLogLines)
     }
 }

@@ -236,8 +236,12 @@ impl Client {
     }
 
     async fn get_frames(&self, path: &str, params: &[(&str, &str)]) -> Result<Frames, Error> {
+        self.frames(Method::GET, path, params, Bytes::new()).await
+    }
+
+    async fn frames(&self, method: Method, path: &str, params: &[(&str, &str)], body: Bytes) -> Result<Frames, Error> {
         let query = Query::default().add_all(params).add_defaults(&self.config);
-        let (connection, response) = self.send(Method::GET, path, &query, Bytes::new(), ANSWER_TIMEOUT).await?;
+        let (connection, response) = self.send(method, path, &query, body, ANSWER_TIMEOUT).await?;
         if response.status().is_success() {
             return Ok(Frames::new(path, connection, response.into_body()));
         }

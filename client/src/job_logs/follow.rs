@@ -2,10 +2,10 @@
 
 use std::io;
 
-use orch_api::job_logs::NodeLogLine;
+use orch_api::job_logs::{LogPosition, NodeLogLine, NodeLogQuery};
 use orch_node_api::job_logs::LineFilter;
 
-use super::source::{CHUNK, LogPosition, LogSource, MAX_LINE_BYTES};
+use super::source::{CHUNK, LogSource, MAX_LINE_BYTES};
 use crate::log_files::LogFile;
 
 /// Ticks without new bytes after which a line is sent without its end.
@@ -14,9 +14,16 @@ pub(super) const PARTIAL_LINE_TICKS: u32 = 5;
 #[derive(Debug)]
 pub(super) struct Follower {
     pub(super) source: LogSource,
-    /// The first byte that was not sent.
+    /// The first byte that was not sent as part of a complete line.
     pub(super) position: LogPosition,
-    line_rest: LineRest,
+    /// The reader has got the lines before this from an earlier request.
+    resumed_at: LogPosition,
+    /// Whether the bytes up to the next line feed are the rest of a line that was too long.
+    is_skipping: bool,
+    /// Length of the line at `position` when it was last sent without its end.
+    unfinished_bytes: usize,
+    /// The order of the last line. A stream keeps its order even if the clock was set back.
+    order: i64,
     /// Size of the file at the last poll.
     size: u64,
     /// Ticks since the size changed, and since the allocation ended.
@@ -24,25 +31,25 @@ pub(super) struct Follower {
     ended_ticks: u32,
 }
 
-/// What the next bytes are, up to a line feed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LineRest {
-    NewLine,
-    /// The rest of a line that was sent without its end. It is shown unless it is empty.
-    Continued,
-    /// The rest of a line that was too long.
-    Skipped,
-}
-
 impl Follower {
-    pub(super) fn at_start(source: LogSource) -> Self {
-        let position = LogPosition::default();
-        Self { source, position, line_rest: LineRest::NewLine, size: 0, idle_ticks: 0, ended_ticks: 0 }
+    pub(super) fn at_start(source: LogSource, query: &NodeLogQuery) -> Self {
+        let resumed_at = source.resumed_at(query).unwrap_or_default();
+        Self {
+            source,
+            position: LogPosition { file: resumed_at.file, offset: 0 },
+            resumed_at,
+            is_skipping: false,
+            unfinished_bytes: 0,
+            order: 0,
+            size: 0,
+            idle_ticks: 0,
+            ended_ticks: 0,
+        }
     }
 
     /// Begins after the last complete line.
-    pub(super) fn at_end(source: LogSource) -> Self {
-        let mut follower = Self::at_start(source);
+    pub(super) fn at_end(source: LogSource, query: &NodeLogQuery) -> Self {
+        let mut follower = Self::at_start(source, query);
         // The first poll reports an error that lasts.
         let _at_start = follower.seek_end();
         follower
@@ -56,7 +63,7 @@ impl Follower {
             Some(line_feed) => start + line_feed as u64 + 1,
             None if start == 0 => 0,
             None => {
-                self.line_rest = LineRest::Skipped;
+                self.is_skipping = true;
                 file.size
             }
         };
@@ -80,7 +87,8 @@ impl Follower {
         let sizes = self.source.files.sizes(self.position.file)?;
         let (number, size) = sizes.first().copied().unwrap_or((self.position.file, self.position.offset));
         if number != self.position.file {
-            self.position = LogPosition { file: number, offset: 0 };
+            lines.push(self.source.gap());
+            self.begin_file(number);
         }
         // Docker's log copier cuts a file after a crash, and writes the same bytes again.
         let has_unread = size > self.position.offset;
@@ -88,24 +96,30 @@ impl Follower {
         if std::mem::replace(&mut self.size, size) != size {
             self.idle_ticks = 0;
         }
-        if has_unread && let Some(file) = self.source.files.open(number)? {
-            let is_final = is_rotated || (self.idle_ticks >= PARTIAL_LINE_TICKS && file.size == size);
-            if self.read(&file, is_final, filter, lines)? < file.size {
+        if has_unread {
+            // The next poll reports a file that is gone.
+            let Some(file) = self.source.files.open(number)? else { return Ok(true) };
+            if self.read(&file, is_rotated, filter, lines)? < file.size {
                 self.idle_ticks = 0;
                 return Ok(true);
             }
         }
         if is_rotated {
-            (self.position, self.idle_ticks) = (LogPosition { file: number.saturating_add(1), offset: 0 }, 0);
+            self.begin_file(number.saturating_add(1));
         }
         Ok(is_rotated)
     }
 
-    /// Reads a chunk, and returns where it ends. With `is_final`, the end of the file ends a line.
+    fn begin_file(&mut self, file: u64) {
+        self.position = LogPosition { file, offset: 0 };
+        (self.is_skipping, self.unfinished_bytes, self.idle_ticks) = (false, 0, 0);
+    }
+
+    /// Reads a chunk, and returns where it ends. The end of a rotated file ends a line.
     fn read(
         &mut self,
         file: &LogFile,
-        is_final: bool,
+        is_rotated: bool,
         filter: &LineFilter,
         lines: &mut Vec<NodeLogLine>,
     ) -> io::Result<u64> {
@@ -114,24 +128,29 @@ impl Follower {
         let bytes = file.read(start, end)?;
         let times = file.times(start, end);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let (text, next) = match piece.strip_suffix(b"\n") {
-                Some(text) => (text, LineRest::NewLine),
-                None if piece.len() > MAX_LINE_BYTES || self.line_rest == LineRest::Skipped => {
-                    (piece, LineRest::Skipped)
-                }
-                None if is_final && end == file.size => (piece, LineRest::Continued),
-                None => break,
-            };
-            let is_shown = match self.line_rest {
-                LineRest::NewLine => true,
-                LineRest::Continued => !text.is_empty(),
-                LineRest::Skipped => false,
-            };
-            let time = times.at(self.position.offset);
-            if is_shown && let Some(line) = self.source.line(text, time, filter) {
-                lines.push(NodeLogLine { order: time.unwrap_or(file.modified).0, line });
+            let text = piece.strip_suffix(b"\n").unwrap_or(piece);
+            let has_end = text.len() < piece.len() || (is_rotated && end == file.size);
+            let is_complete = has_end || self.is_skipping || piece.len() > MAX_LINE_BYTES;
+            let has_paused = self.idle_ticks >= PARTIAL_LINE_TICKS && end == self.size;
+            if !is_complete && (!has_paused || piece.len() == self.unfinished_bytes) {
+                break;
             }
-            self.line_rest = next;
+            let time = times.at(self.position.offset);
+            if !self.is_skipping
+                && self.position >= self.resumed_at
+                && let Some(mut line) = self.source.line(text, self.position, time, filter)
+            {
+                if !is_complete {
+                    (line.unfinished, line.next) = (true, Some(self.position));
+                }
+                self.order = self.order.max(time.unwrap_or(file.modified).0);
+                lines.push(NodeLogLine { order: self.order, line });
+            }
+            if !is_complete {
+                self.unfinished_bytes = piece.len();
+                break;
+            }
+            (self.is_skipping, self.unfinished_bytes) = (!has_end, 0);
             self.position.offset += piece.len() as u64;
         }
         Ok(end)

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use orch_api::job_logs::{LoggedAllocation, NodeLogLine, NodeLogQuery};
+use orch_api::job_logs::{LogPosition, LoggedAllocation, NodeLogLine, NodeLogQuery};
 use orch_host::logs::Stream;
-use orch_model::{AllocId, Nanos};
+use orch_model::{AllocId, Nanos, Timestamp};
 use orch_node_api::job_logs::{LineFilter, LogLineStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
@@ -43,6 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Time after the end of an allocation in which its last output may have been written.
 const LATE_OUTPUT: Nanos = Nanos::from_secs(60);
+const ANY_TIME: Timestamp = Timestamp(i64::MAX);
 
 /// The logs of all jobs on this node; cheap to clone.
 #[derive(Debug, Clone)]
@@ -141,17 +142,19 @@ impl JobLog {
             let sources = self.sources(alloc, &AllocDir::new(&self.node.alloc_dir, view.alloc.id).logs());
             let is_wanted = self.query.follow && !has_ended(view);
             if is_wanted && self.followed.len() < MAX_FOLLOWED_ALLOCS {
-                let followers: Vec<_> = sources.into_iter().map(Follower::at_end).collect();
-                followers.iter().for_each(|follower| search.scan(&follower.source, Some(follower.position)));
+                let followers: Vec<_> =
+                    sources.into_iter().map(|source| Follower::at_end(source, &self.query)).collect();
+                followers.iter().for_each(|follower| search.scan(&follower.source, Some(follower.position), ANY_TIME));
                 self.followed.push_back((view.alloc.id, followers));
             } else {
-                sources.iter().for_each(|source| search.scan(source, None));
+                sources.iter().for_each(|source| search.scan(source, None, ANY_TIME));
                 errors.extend(is_wanted.then(|| not_followed(alloc)));
             }
         }
         for logs in &archived {
-            if search.wants(logs.ended.plus(LATE_OUTPUT)) {
-                self.sources(&logs.alloc, &logs.dir).iter().for_each(|source| search.scan(source, None));
+            for mut source in self.sources(&logs.alloc, &logs.dir) {
+                source.first_kept = logs.first_kept.get(&source.key()).copied().unwrap_or_default();
+                search.scan(&source, None, logs.ended.plus(LATE_OUTPUT));
             }
         }
         search.finish().into_iter().chain(errors).chain([NodeLogLine::default()]).collect()
@@ -167,7 +170,8 @@ impl JobLog {
                     continue;
                 }
                 let sources = self.sources(&alloc, &AllocDir::new(&self.node.alloc_dir, view.alloc.id).logs());
-                self.followed.push_back((view.alloc.id, sources.into_iter().map(Follower::at_start).collect()));
+                let followers = sources.into_iter().map(|source| Follower::at_start(source, &self.query));
+                self.followed.push_back((view.alloc.id, followers.collect()));
             }
         }
         if !std::mem::take(&mut self.is_behind) || self.last_tick.elapsed() >= POLL_INTERVAL {
@@ -222,7 +226,7 @@ impl JobLog {
         let tasks = alloc.tasks.iter().filter(|task| is_selected(&self.query.task, task));
         let streams = tasks.flat_map(|task| Stream::BOTH.map(|stream| StreamFiles::new(dir, task, stream)));
         let streams = streams.filter(|files| is_selected(&self.query.stream, &files.stream.to_string()));
-        streams.map(|files| LogSource { alloc: alloc.id.clone(), files }).collect()
+        streams.map(|files| LogSource { alloc: alloc.id.clone(), files, first_kept: LogPosition::default() }).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use orch_api::Time;
+use orch_api::job_logs::{LogCursor, MAX_TAIL};
 use orch_driver::log_times::{LoggedStream, TimeWriter};
 use orch_model::allocation::ClientStatus;
 use orch_model::{Allocation, Job, StateIndex, Timestamp, testing};
@@ -160,10 +161,65 @@ fn a_followed_line_waits_for_its_end_but_not_forever() {
     node.write(&alloc, OUT, Some(3), "prompt");
     assert_eq!(shown(log.poll()), ["1 begun"]);
     assert_eq!(shown((0..PARTIAL_LINE_TICKS).flat_map(|_| log.poll()).collect()), ["3 prompt"]);
-    node.write(&alloc, OUT, Some(4), "\nlast\n");
+    assert_eq!(log.poll(), [], "it is sent again only when it has grown");
+    node.write(&alloc, OUT, Some(4), ": yes\nlast\n");
     node.logs.registry.remove(alloc.id);
-    assert_eq!(shown((0..PARTIAL_LINE_TICKS + 2).flat_map(|_| log.poll()).collect()), ["4 last"]);
+    assert_eq!(shown((0..PARTIAL_LINE_TICKS + 2).flat_map(|_| log.poll()).collect()), ["3 prompt: yes", "4 last"]);
     assert!(log.followed.is_empty());
+}
+
+/// The query that continues after `lines`.
+fn after(lines: &[NodeLogLine]) -> NodeLogQuery {
+    let mut cursor = LogCursor::default();
+    lines.iter().for_each(|line| cursor.advance(&line.line));
+    NodeLogQuery { cursor: Some(cursor), tail: MAX_TAIL, ..query() }
+}
+
+#[test]
+fn a_log_resumes_by_position_whatever_the_times_and_texts_are() {
+    let node = Node::new();
+    let alloc = node.run(1, web());
+    node.write(&alloc, OUT, Some(9), "same\nsame\nhal");
+    let mut log = node.open(NodeLogQuery { follow: true, ..query() });
+    let mut seen = log.search();
+    seen.extend((0..=PARTIAL_LINE_TICKS).flat_map(|_| log.poll()));
+    assert_eq!(shown(seen.clone()), ["9 same", "9 same", "9 hal"]);
+    node.write(&alloc, OUT, None, "f\nsame\n");
+    node.write(&alloc, (Stream::Stdout, 1), Some(2), "after a step of the clock\n");
+    node.write(&alloc, ERR, Some(1), "too old\n");
+    node.write(&alloc, ERR, Some(10), "of a new stream\n");
+    let mut resumed = after(&seen);
+    resumed.cursor.as_mut().unwrap().since = Time(Timestamp(9 * SECOND));
+    assert_eq!(node.search(resumed.clone()), ["9 half", "9 same", "2 after a step of the clock", "10 of a new stream"]);
+    let cut = node.search(NodeLogQuery { tail: 2, ..resumed });
+    assert!(cut[2].contains("more than 2 were written during an interruption"), "{cut:?}");
+}
+
+#[test]
+fn a_position_holds_in_the_archive_and_deleted_output_is_reported() {
+    let mut node = Node::new();
+    let alloc = node.run(1, web());
+    node.write(&alloc, OUT, Some(1), "first\n");
+    let early = after(&node.open(query()).search());
+    node.write(&alloc, OUT, Some(2), format!("{}\n", "x".repeat(1023)).repeat(2000));
+    let late = after(&node.open(query()).search());
+    node.write(&alloc, OUT, Some(3), "last\n");
+    node.collect(&alloc, 5);
+    node.restart(LogRetention::default());
+    assert_eq!(node.search(late), ["3 last"]);
+    assert_eq!(node.search(early).pop().unwrap(), "0 older stdout of task \"app\" was deleted before it was read");
+}
+
+#[test]
+fn a_follower_reports_a_file_that_was_rotated_away() {
+    let node = Node::new();
+    let alloc = node.run(1, web());
+    node.write(&alloc, OUT, Some(1), "read\n");
+    let mut log = node.open(NodeLogQuery { follow: true, ..query() });
+    log.search();
+    std::fs::remove_file(node.dir(&alloc).logs().join("app.stdout.0")).unwrap();
+    node.write(&alloc, (Stream::Stdout, 2), Some(2), "later\n");
+    assert_eq!(shown(log.poll()), ["0 older stdout of task \"app\" was deleted before it was read", "2 later"]);
 }
 
 #[test]

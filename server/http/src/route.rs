@@ -97,6 +97,8 @@ pub(crate) struct Route {
     pub(crate) is_of_leader: bool,
     /// Whether it changes something although it is a GET.
     pub(crate) changes_on_get: bool,
+    /// Whether it only reads although it is a PUT.
+    pub(crate) is_query: bool,
     pub(crate) home: Home,
     needs: Option<Prerequisite>,
     handler: Box<dyn Fn(Call, String) -> ResponseFuture + Send + Sync>,
@@ -126,6 +128,7 @@ impl Route {
             is_of_every_agent: false,
             is_of_leader: false,
             changes_on_get: false,
+            is_query: false,
             home: Home::Requested,
             needs: None,
             handler: Box::new(move |call, name| handler.answer(call, name)),
@@ -174,6 +177,12 @@ impl Route {
     /// Declares the type of the response.
     pub(crate) fn answers<T: JsonSchema>(mut self) -> Self {
         self.contract.answer = Some(Shape::new::<T>());
+        self
+    }
+
+    /// Declares a PUT that only reads.
+    pub(crate) const fn changes_nothing(mut self) -> Self {
+        self.is_query = true;
         self
     }
 

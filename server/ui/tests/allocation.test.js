@@ -133,18 +133,25 @@ browse("a job's log merges its allocations, and is searched, followed and saved"
   await see(page, "2 of 6 lines");
   assert.match(await download(page), /^(\S+Z [\da-f]{8} metrics stdout scraping\n){2}$/);
 
+  // The nodes search the same text as the browser, without its colours.
+  await page.goto("logs/shop@default?search=error+slow&since=all");
+  await see(page, "2 lines");
+
   // Lines that were written together share their time, and these also share their text.
   await page.goto("logs/shop@default");
   await say(first, "yes again | head -n 3");
   await see(page, "9 lines");
   const closed = page.waitForEvent("requestfailed", (request) => request.url().includes("/job-logs"));
+  await say(first, "printf half");
+  await see(page, "half");
   await setHidden(page, true);
   await closed;
-  await say(first, "echo again");
+  await say(first, "printf '%s\\n' -done again");
   await setHidden(page, false);
   await say(first, "echo back");
   await see(page, "back");
-  await see(page, "11 lines");
+  await see(page, "12 lines");
+  assert.match(await download(page), /( again\n.*){3} half-done\n.* again\n.* back\n$/);
 
   await say(second, "seq 1 2000");
   await see(page, "2000");
@@ -244,12 +251,15 @@ browse("pages say so if nodes do not answer", async (page) => {
   const lines = [12, 2, 3, 4].map((number) =>
     JSON.stringify({ Error: `node n${number} does not answer: connection reset`, SilentNode: `n${number}` }),
   );
-  await page.route("**/v1/orch/job-logs?*", (route) => route.fulfill({ body: `${lines.join("\n")}\n{}\n` }));
+  let live = "";
+  await page.route("**/v1/orch/job-logs?*", (route) => route.fulfill({ body: `${lines.join("\n")}\n{}\n${live}` }));
   await page.goto("logs/shop@default");
   await see(page, "4 nodes do not answer: n2, n3, n4 and 1 more.");
   assert(await page.getByText("connection reset").first().isHidden());
   await page.getByText("What the agent says").click();
   await see(page, "node n12 does not answer: connection reset");
+  live = '{"ReturnedNode": "n2"}\n';
+  await see(page, "3 nodes do not answer: n3, n4, n12.");
 
   const [{ ID }] = (await api("/job/shop/allocations")).filter(
     (/** @type {AllocListStub} */ it) => it.ClientStatus === "running",

@@ -11,6 +11,7 @@ use super::Services;
 use super::project::ProjectFlags;
 use super::running::{Deployed, Instance, allocations, has_ended, number_of};
 use crate::commands::alloc::follow::until_interrupted;
+use crate::commands::job::log_reader::LogReader;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{printable, short_id, time};
@@ -122,21 +123,40 @@ impl Printer<'_> {
             follow: self.args.follow,
             ..JobLogOptions::default()
         };
-        let mut log = self.context.client.job_logs(job, &options).await?;
+        let (mut log, past) = LogReader::open(&self.context.client, job, options).await?;
         let mut numbers = BTreeMap::new();
-        while let Some(line) = log.next().await? {
-            if !line.error.is_empty() {
-                terminal::err(format!("orch: allocation {:?}: {}", short_id(&line.allocation), line.error));
-            } else if !line.is_heartbeat() {
-                if !numbers.contains_key(&line.allocation) {
-                    let (allocs, _) = allocations(self.context, job, 0).await?;
-                    numbers.extend(allocs.iter().map(|alloc| (alloc.id.clone(), Some(number_of(alloc)))));
-                }
-                // Nodes also keep the logs of a project that was removed.
-                if let Some(number) = *numbers.entry(line.allocation.clone()).or_default() {
-                    terminal::raw(self.format(&line, number));
-                }
+        for line in past.lines.iter().chain(&past.errors) {
+            self.print(job, line, &mut numbers).await?;
+        }
+        drop(past);
+        while let Some(new) = log.next().await? {
+            // The services write between each other's lines, so the rest of a line gets a line of its own.
+            let text = new.addition().to_owned();
+            if new.known_bytes == 0 || !text.is_empty() {
+                self.print(job, &JobLogLine { text, ..new.line }, &mut numbers).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// `numbers` remembers the number of each allocation's instance.
+    async fn print(
+        &self,
+        job: &str,
+        line: &JobLogLine,
+        numbers: &mut BTreeMap<String, Option<u32>>,
+    ) -> anyhow::Result<()> {
+        if !line.error.is_empty() {
+            terminal::err(format!("orch: allocation {:?}: {}", short_id(&line.allocation), line.error));
+            return Ok(());
+        }
+        if !numbers.contains_key(&line.allocation) {
+            let (allocs, _) = allocations(self.context, job, 0).await?;
+            numbers.extend(allocs.iter().map(|alloc| (alloc.id.clone(), Some(number_of(alloc)))));
+        }
+        // Nodes also keep the logs of a project that was removed.
+        if let Some(number) = *numbers.entry(line.allocation.clone()).or_default() {
+            terminal::raw(self.format(line, number));
         }
         Ok(())
     }

@@ -1,11 +1,12 @@
 //! `orch job logs`.
 
 use anyhow::Context as _;
-use orch_api::client::{JobLogLines, JobLogOptions};
+use orch_api::client::JobLogOptions;
 use orch_api::job_logs::MAX_TAIL;
 
 use super::children;
-use super::merged_log::{LogPrinter, PastLines};
+use super::log_reader::{LogReader, PastLines};
+use super::merged_log::LogPrinter;
 use crate::commands::alloc::follow::{Destination, Tail, until_interrupted};
 use crate::commands::alloc::logs::TaskLogs;
 use crate::commands::alloc::target;
@@ -70,8 +71,8 @@ async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     let found = resolve::job(context, &args.job).await;
     // Nodes keep logs of jobs that the servers have collected, and a token may read logs without listing jobs.
     if !found.as_ref().is_ok_and(|found| found.id == args.job) {
-        match context.client.job_logs(&args.job, &args.options()).await {
-            Ok(mut log) => return print(PastLines::read(&mut log).await?, log, args).await,
+        match LogReader::open(&context.client, &args.job, args.options()).await {
+            Ok((log, past)) => return print(past, log, args).await,
             // The token or the search is at fault, or no line matches. The lookup's error may list the jobs of a prefix.
             Err(error) if found.is_err() && (args.is_search() || (error.is_refusal() && !error.is_not_found())) => {
                 return if error.is_not_found() { found.map(drop).context(error) } else { Err(error.into()) };
@@ -83,12 +84,11 @@ async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     let context = context.in_namespace(&found.namespace);
     let job = if args.is_search() { found.id } else { newest_descendant(&context, found.id).await? };
     let needs_merged_log = args.is_search() || args.timestamps;
-    let mut log = match context.client.job_logs(&job, &args.options()).await {
+    let (log, past) = match LogReader::open(&context.client, &job, args.options()).await {
         // The error for one allocation says why there is no output.
         Err(error) if error.is_not_found() && !needs_merged_log => return show_one(&context, &job, args).await,
         log => log?,
     };
-    let past = PastLines::read(&mut log).await?;
     // The errors for one allocation say why there is no output.
     if past.lines.is_empty() && !needs_merged_log && (!args.follow || !past.errors.is_empty()) {
         drop(log);
@@ -102,7 +102,7 @@ async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     print(past, log, args).await
 }
 
-async fn print(past: PastLines, mut log: JobLogLines, args: &JobLogsArgs) -> anyhow::Result<()> {
+async fn print(past: PastLines, mut log: LogReader, args: &JobLogsArgs) -> anyhow::Result<()> {
     let mut printer = LogPrinter::new(args.timestamps);
     printer.print_past(&past);
     if u32::try_from(past.lines.len()) == Ok(MAX_TAIL) && args.lines != Some(MAX_TAIL.into()) {

@@ -1,26 +1,10 @@
 //! Prints the merged log of a job.
 
-use orch_api::client::JobLogLines;
 use orch_api::job_logs::JobLogLine;
 
+use super::log_reader::{NewLine, PastLines};
 use crate::output::{printable, short_id, time};
 use crate::terminal;
-
-/// The lines and errors before the first heartbeat.
-pub(super) struct PastLines {
-    pub(super) lines: Vec<JobLogLine>,
-    pub(super) errors: Vec<JobLogLine>,
-}
-
-impl PastLines {
-    pub(super) async fn read(log: &mut JobLogLines) -> anyhow::Result<Self> {
-        let mut past = Self { lines: Vec::new(), errors: Vec::new() };
-        while let Some(line) = log.next().await?.filter(|line| !line.is_heartbeat()) {
-            if line.error.is_empty() { past.lines.push(line) } else { past.errors.push(line) }
-        }
-        Ok(past)
-    }
-}
 
 /// Prints the lines of a single task as they are, and puts allocation and task before them once there are several.
 pub(super) struct LogPrinter {
@@ -28,11 +12,13 @@ pub(super) struct LogPrinter {
     /// Allocation and task of the first line.
     first: Option<(String, String)>,
     has_several: bool,
+    /// The key of the stream whose line stands last in the output, without its end.
+    open_line: Option<String>,
 }
 
 impl LogPrinter {
     pub(super) const fn new(timestamps: bool) -> Self {
-        Self { timestamps, first: None, has_several: false }
+        Self { timestamps, first: None, has_several: false, open_line: None }
     }
 
     pub(super) fn print_past(&mut self, past: &PastLines) {
@@ -41,19 +27,25 @@ impl LogPrinter {
             terminal::err(format!("==> Allocation \"{}\", task {task:?}", short_id(alloc)));
         }
         terminal::raw(past.lines.iter().map(|line| self.format(line)).collect::<String>());
-        past.errors.iter().for_each(|error| self.print(error));
+        past.errors.iter().for_each(print_error);
     }
 
-    pub(super) fn print(&mut self, line: &JobLogLine) {
-        match (line.allocation.as_str(), line.error.as_str()) {
-            ("", "") => {}
-            ("", error) => terminal::err(format!("orch: {error}")),
-            (_, "") => {
-                self.note_source(line);
-                terminal::raw(self.format(line));
-            }
-            (alloc, error) => terminal::err(format!("orch: allocation \"{}\": {error}", short_id(alloc))),
+    pub(super) fn print(&mut self, new: &NewLine) {
+        let line = &new.line;
+        if !line.error.is_empty() {
+            return print_error(line);
         }
+        let is_continued = new.known_bytes > 0 && self.open_line == Some(line.stream_key());
+        if is_continued {
+            terminal::raw(format!("{}{}", new.addition(), ending(line)));
+        } else if new.known_bytes > 0 && new.addition().is_empty() {
+            return;
+        } else {
+            self.note_source(line);
+            let line_feed = if self.open_line.is_some() { "\n" } else { "" };
+            terminal::raw(format!("{line_feed}{}", self.format(line)));
+        }
+        self.open_line = line.unfinished.then(|| line.stream_key());
     }
 
     fn note_source(&mut self, line: &JobLogLine) {
@@ -69,7 +61,23 @@ impl LogPrinter {
         };
         let source = || printable(format!("{} {} | ", short_id(&line.allocation), line.task));
         let source = if self.has_several { source() } else { String::new() };
-        let cut = if line.truncated { " [orch: the rest of this line is left out]" } else { "" };
-        format!("{when}{source}{}{cut}\n", line.text)
+        format!("{when}{source}{}{}", line.text, ending(line))
+    }
+}
+
+const fn ending(line: &JobLogLine) -> &'static str {
+    if line.unfinished {
+        ""
+    } else if line.truncated {
+        " [orch: the rest of this line is left out]\n"
+    } else {
+        "\n"
+    }
+}
+
+fn print_error(line: &JobLogLine) {
+    match line.allocation.as_str() {
+        "" => terminal::err(format!("orch: {}", line.error)),
+        alloc => terminal::err(format!("orch: allocation \"{}\": {}", short_id(alloc), line.error)),
     }
 }

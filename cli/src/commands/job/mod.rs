@@ -12,6 +12,7 @@ pub(crate) mod file;
 mod history;
 pub(crate) mod init;
 pub(crate) mod inspect;
+pub(crate) mod log_reader;
 mod logs;
 mod merged_log;
 mod periodic;

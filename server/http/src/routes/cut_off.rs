@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
 use orch_api::job::TaskGroupSummary;
-use orch_api::job_logs::JobLogLine;
+use orch_api::job_logs::{JobLogLine, LogCursor};
 use orch_api::{
     AllocListStub, Allocation as AllocationShape, Deployment, Evaluation, JobListStub, JobSummary, Node as NodeShape,
 };
@@ -58,6 +58,11 @@ pub(crate) fn routes() -> Vec<Route> {
             .reads::<Option<Deployment>>(),
         Route::get(job_logs::PATH, job_logs::READ_LOGS, "", read_logs)
             .params(&job_logs::PARAMS)
+            .answers::<JobLogLine>(),
+        Route::put(job_logs::PATH, job_logs::READ_LOGS, "", read_logs)
+            .changes_nothing()
+            .params(&job_logs::PARAMS)
+            .takes::<LogCursor>()
             .answers::<JobLogLine>(),
         Route::get("/v1/nodes", NODE, "", list_nodes).lists::<orch_api::NodeListStub>().params(&nodes::PARTS),
         Route::get("/v1/node/{node_id}", NODE, "", read_node).reads::<NodeShape>(),
@@ -200,8 +205,8 @@ async fn read_summary(call: Call, id: String) -> Result<Response, Error> {
     answer(&call, &view.summary(&view.job(&jobs::key(&call, &id))?), None)
 }
 
-async fn read_logs(call: Call) -> Result<Response, Error> {
-    let mut query = job_logs::parse(&call.params)?;
+async fn read_logs(mut call: Call) -> Result<Response, Error> {
+    let mut query = job_logs::read_query(&mut call).await?;
     // Earlier jobs with this ID may have been purged, which the node cannot ask now.
     query.job_created_from = OwnView::read(&call).await?.job(&jobs::key(&call, &query.job))?.create_index.0;
     let mut response = job_logs::own_node_log(own_node(&call)?, query)?;

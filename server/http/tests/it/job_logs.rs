@@ -125,11 +125,11 @@ async fn nodes_that_are_down_or_older_give_an_error_for_their_allocations() {
     servers.write(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 77 }));
     let body = get(&router(Some(servers), None), LOG).await.body;
     assert_eq!((&texts(&body)[..2], body.lines().count()), (&["line 1".to_owned(), "line 11".to_owned()][..], 5));
-    for (number, error) in [
-        (2, "node node-2 or its server runs an older orch: use `orch alloc logs`"),
-        (3, "node node-3 is down or disconnected"),
+    for error in [
+        json!({ "Allocation": alloc_id(2), "Error": "node node-2 or its server runs an older orch: use `orch alloc logs`" }),
+        json!({ "Allocation": alloc_id(3), "Error": "node node-3 is down or disconnected", "SilentNode": "node-3" }),
     ] {
-        assert!(body.contains(&json!({ "Allocation": alloc_id(number), "Error": error }).to_string()), "{body}");
+        assert!(body.contains(&error.to_string()), "{body}");
     }
 }
 
@@ -145,6 +145,21 @@ async fn a_node_that_gets_an_allocation_later_joins_a_followed_log() {
         lines.extend(texts(std::str::from_utf8(&bytes).unwrap()).into_iter().filter(|text| text != "-"));
     }
     assert_eq!(lines, ["line 1", "line 11", "line 2", "line 12"]);
+}
+
+#[tokio::test]
+async fn a_silent_node_is_named_when_it_has_returned_with_its_lines() {
+    let servers = cluster(1).await;
+    let address = servers.agents.lock().remove(&node_id(1)).unwrap();
+    let request = http::Request::get(format!("{LOG}&follow=true")).body(Body::empty()).unwrap();
+    let mut body = router(Some(Arc::clone(&servers)), None).oneshot(request).await.unwrap().into_body();
+    servers.agents.lock().insert(node_id(1), address);
+    let mut text = String::new();
+    while !text.contains(r#"{"ReturnedNode":"node-1"}"#) {
+        text.push_str(std::str::from_utf8(&body.frame().await.unwrap().unwrap().into_data().unwrap()).unwrap());
+    }
+    assert!(text.lines().next().unwrap().contains(r#""SilentNode":"node-1""#), "{text}");
+    assert!(text.contains("line 11"), "{text}");
 }
 
 #[tokio::test]

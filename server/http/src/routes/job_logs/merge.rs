@@ -53,7 +53,7 @@ impl MergedLog {
         job: JobKey,
         query: NodeLogQuery,
     ) -> (Self, Vec<NodeLogLine>) {
-        let mut newest = NewestLines::new(query.tail);
+        let mut newest = NewestLines::new(&query);
         let mut log = Self {
             control,
             job,

@@ -1,18 +1,18 @@
 //! The merged log of a job: its route, the route on which nodes answer for their part, and the one for purges.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
-use http::{HeaderValue, header};
+use http::{HeaderValue, Method, header};
 use orch_api::Time;
-use orch_api::job_logs::{JobLogLine, LoggedJob, MAX_TAIL, NodeLogLine, NodeLogQuery, PurgeCheck};
+use orch_api::job_logs::{JobLogLine, LogCursor, LoggedJob, MAX_TAIL, NodeLogLine, NodeLogQuery, PurgeCheck};
 use orch_go_syntax::regexp;
 use orch_model::{JobKey, Nanos, StateIndex};
 use orch_node_api::job_logs::LineFilter;
 use orch_state::State;
-use regex::RegexBuilder;
+use regex::{Regex, RegexBuilder};
 use serde_json::json;
 
 mod merge;
@@ -52,10 +52,22 @@ const MAX_PATTERN_BYTES: usize = 1024;
 /// Lines that are encoded and sent together.
 const BATCH: usize = 256;
 
+/// Colours, other escape sequences, and control characters except tabs. `grep` searches what a reader sees, as
+/// `plainText` of the web UI does.
+static INVISIBLE: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-~]|[\x00-\x08\x0a-\x1f\x7f]";
+    Regex::new(pattern).expect("the pattern is valid")
+});
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(PATH, READ_LOGS, "Read, search or follow the output of a whole job", merged)
             .params(&PARAMS)
+            .answers::<JobLogLine>(),
+        Route::put(PATH, READ_LOGS, "Read on where an earlier answer has ended", merged)
+            .changes_nothing()
+            .params(&PARAMS)
+            .takes::<LogCursor>()
             .answers::<JobLogLine>(),
     ]
 }
@@ -78,8 +90,8 @@ pub(crate) fn routes_for_clients() -> Vec<Route> {
     ]
 }
 
-async fn merged(call: Call) -> Result<Response, Error> {
-    let mut query = parse(&call.params)?;
+async fn merged(mut call: Call) -> Result<Response, Error> {
+    let mut query = read_query(&mut call).await?;
     let key = JobKey::new(&call.params.namespace(), &query.job.as_str().into());
     let control = Arc::clone(call.agent.control()?);
     let view = control.view(params::consistency(&call.params)?).await?;
@@ -106,7 +118,14 @@ pub(super) fn own_node_log(local: &dyn LocalNode, query: NodeLogQuery) -> Result
 fn encode_for_users(to: &mut Vec<u8>, NodeLogLine { line, .. }: &NodeLogLine) -> serde_json::Result<()> {
     match line {
         line if line.is_heartbeat() => serde_json::to_writer(to, &json!({})),
+        line if !line.returned_node.is_empty() => {
+            serde_json::to_writer(to, &json!({ "ReturnedNode": line.returned_node }))
+        }
         line if line.error.is_empty() => serde_json::to_writer(to, line),
+        line if !line.silent_node.is_empty() => serde_json::to_writer(
+            to,
+            &json!({ "Allocation": line.allocation, "Error": line.error, "SilentNode": line.silent_node }),
+        ),
         line => serde_json::to_writer(to, &json!({ "Allocation": line.allocation, "Error": line.error })),
     }
 }
@@ -144,7 +163,17 @@ fn is_purged(state: &State, job: &LoggedJob) -> bool {
     !exists && job.lineage().any(|id| job.create_index < state.purge_index(&key(id)).0)
 }
 
-pub(super) fn parse(params: &Params) -> Result<NodeLogQuery, Error> {
+pub(super) async fn read_query(call: &mut Call) -> Result<NodeLogQuery, Error> {
+    let mut query = parse(&call.params)?;
+    if call.inspect_request(|request| ![Method::GET, Method::HEAD].contains(request.method())) {
+        query.cursor = Some(call.json().await?);
+        // `tail` has chosen where the log begins. From there on, the reader gets each line.
+        query.tail = MAX_TAIL;
+    }
+    Ok(query)
+}
+
+fn parse(params: &Params) -> Result<NodeLogQuery, Error> {
     let given = |name: &str| params.get(name).to_owned();
     let query = NodeLogQuery {
         namespace: params.namespace().to_string(),
@@ -195,7 +224,7 @@ fn line_filter(pattern: &str) -> Result<LineFilter, Error> {
     let checked = regexp::check(pattern).map_err(|error| Error::invalid(format!("grep {error}")))?;
     let regex = RegexBuilder::new(&checked.translated).size_limit(limits::FILTER_REGEX_BYTES).build();
     let regex = regex.map_err(|_| Error::invalid("grep is too complex: use fewer repetitions"))?;
-    Ok(Box::new(move |text: &str| regex.is_match(text)))
+    Ok(Box::new(move |text: &str| regex.is_match(&INVISIBLE.replace_all(text, ""))))
 }
 
 /// A response with one JSON value a line.
@@ -216,4 +245,16 @@ fn respond(
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grep_searches_the_visible_text() {
+        let coloured = "\x1b[1;31mERROR\x1b[0m: \x1b]8;;http://db\x07db\x1b]8;;\x1b\\\r";
+        let matches = |pattern| line_filter(pattern).unwrap()(coloured);
+        assert_eq!(["^ERROR: db$", "31m", "http"].map(matches), [true, false, false]);
+    }
 }

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use futures::StreamExt as _;
 use http::{Method, StatusCode};
 use orch_api::Time;
-use orch_api::job_logs::{MAX_TAIL, NodeLogLine, NodeLogQuery};
+use orch_api::job_logs::{JobLogLine, LogCursor, MAX_TAIL, NodeLogLine, NodeLogQuery};
 use orch_model::node::NodeStatus;
 use orch_model::{NodeId, StateIndex, Timestamp};
 use orch_node_api::calls;
@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
 use crate::Body;
+use crate::clock::now;
 use crate::control::{Consistency, ControlPlane};
 
 pub(super) const NODE_PATH: &str = "/v1/client/job-logs";
@@ -57,34 +58,58 @@ pub(super) struct NodeReader {
     node: NodeId,
     query: Arc<NodeLogQuery>,
     mode: ReadMode,
-    /// The highest order of the lines so far. A repeated request continues after it.
-    last: Option<i64>,
+    /// Where a repeated request continues; `None` before the first line or complete answer.
+    cursor: Option<LogCursor>,
+    /// The number of past lines to ask for, until the node has sent them all.
+    first_tail: Option<u32>,
+    /// The number of lines so far, and the order of the first.
+    lines: u64,
+    oldest: Option<i64>,
 }
 
 impl NodeReader {
     pub(super) fn new(control: Arc<dyn ControlPlane>, node: NodeId, query: Arc<NodeLogQuery>, mode: ReadMode) -> Self {
-        Self { control, node, query, mode, last: None }
+        let tail = match mode {
+            ReadMode::Past { .. } => query.tail,
+            ReadMode::Follow { tail, .. } => tail,
+        };
+        Self {
+            control,
+            node,
+            cursor: query.cursor.clone(),
+            query,
+            mode,
+            first_tail: Some(tail),
+            lines: 0,
+            oldest: None,
+        }
     }
 
-    /// Sends the past lines to `past`, and drops it. Then it follows the node, also across failures, if it should.
+    /// Sends the past lines to `past`, and drops it. In a followed log it goes on, also across failures.
     pub(super) async fn run(mut self, past: mpsc::Sender<NodeLogLine>, live: mpsc::Sender<NodeLogLine>) {
         let answer = timeout(PAST_TIMEOUT, self.read_past(&past)).await;
         let mut answer = answer.unwrap_or_else(|_| Err(failed(format!("no complete answer within {PAST_TIMEOUT:?}"))));
+        let mut is_reported = false;
         if let Err(failure) = &answer {
-            self.report(failure, &past).await;
+            is_reported = self.report(failure, &past).await;
         }
         drop(past);
-        while matches!(self.mode, ReadMode::Follow { .. }) {
+        let is_followed = matches!(self.mode, ReadMode::Follow { .. });
+        while is_followed || (is_reported && self.query.follow) {
             if let Ok(mut open) = answer {
                 let failure = loop {
                     if let Err(failure) = self.copy_until_heartbeat(&mut open, &live).await {
                         break failure;
                     }
                 };
-                self.report(&failure, &live).await;
+                is_reported = self.report(&failure, &live).await;
             }
             sleep(RETRY_DELAY).await;
             answer = self.read_past(&live).await;
+            if answer.is_ok() && std::mem::take(&mut is_reported) {
+                let line = JobLogLine { returned_node: self.node_name().await, ..JobLogLine::default() };
+                let _request_ended = live.send(NodeLogLine { order: 0, line }).await;
+            }
         }
     }
 
@@ -101,6 +126,11 @@ impl NodeReader {
         let answer = timeout(HEAD_TIMEOUT, self.ask()).await;
         let mut answer = answer.map_err(|_| failed(format!("no answer within {HEAD_TIMEOUT:?}")))??;
         self.copy_until_heartbeat(&mut answer, to).await?;
+        let cursor = self.cursor.get_or_insert_default();
+        if self.first_tail.take().is_some_and(|tail| self.lines >= u64::from(tail)) {
+            // The answer has left older lines out, and so must later ones.
+            cursor.since = Time(self.oldest.map_or_else(now, Timestamp));
+        }
         Ok(answer)
     }
 
@@ -108,11 +138,10 @@ impl NodeReader {
         let mut query = NodeLogQuery::clone(&self.query);
         match &self.mode {
             ReadMode::Past { placed_until, .. } => (query.placed_until, query.follow) = (Some(placed_until.0), false),
-            ReadMode::Follow { placed_after, tail } => (query.placed_after, query.tail) = (placed_after.0, *tail),
+            ReadMode::Follow { placed_after, .. } => query.placed_after = placed_after.0,
         }
-        if let Some(last) = self.last {
-            (query.since, query.tail) = (Time(Timestamp(last.saturating_add(1))), MAX_TAIL);
-        }
+        query.tail = self.first_tail.unwrap_or(MAX_TAIL);
+        query.cursor.clone_from(&self.cursor);
         query
     }
 
@@ -142,16 +171,24 @@ impl NodeReader {
                 return Ok(());
             }
             if line.line.error.is_empty() {
-                self.last = self.last.max(Some(line.order));
+                self.cursor.get_or_insert_default().advance(&line.line);
+                self.lines += 1;
+                self.oldest.get_or_insert(line.order);
             }
             to.send(line).await.map_err(failed)?;
         }
     }
 
-    /// Sends an error for each selected allocation of the node.
-    async fn report(&self, failure: &NodeFailure, to: &mpsc::Sender<NodeLogLine>) {
-        let Ok(view) = self.control.view(Consistency::Stale).await else { return };
-        let name = view.node(&self.node).map_or_else(|| self.node.to_string(), |node| node.described.name.clone());
+    async fn node_name(&self) -> String {
+        let view = self.control.view(Consistency::Stale).await.ok();
+        let node = view.as_ref().and_then(|view| view.node(&self.node));
+        node.map_or_else(|| self.node.to_string(), |node| node.described.name.clone())
+    }
+
+    /// Sends an error for each selected allocation of the node. Returns whether there was any.
+    async fn report(&self, failure: &NodeFailure, to: &mpsc::Sender<NodeLogLine>) -> bool {
+        let name = self.node_name().await;
+        let Ok(view) = self.control.view(Consistency::Stale).await else { return false };
         let message = match failure {
             NodeFailure::Absent => format!("node {name} is down or disconnected"),
             NodeFailure::Older => format!("node {name} or its server runs an older orch: use `orch alloc logs`"),
@@ -165,13 +202,14 @@ impl NodeReader {
         if allocs.is_empty() && matches!(failure, NodeFailure::Other(_)) {
             allocs.push(String::new());
         }
-        for alloc in allocs {
-            let mut report = NodeLogLine::error(&alloc, message.clone());
+        for alloc in &allocs {
+            let mut report = NodeLogLine::error(alloc, message.clone());
             if !matches!(failure, NodeFailure::Older) {
                 report.line.silent_node.clone_from(&name);
             }
             let _request_ended = to.send(report).await;
         }
+        !allocs.is_empty()
     }
 }
 

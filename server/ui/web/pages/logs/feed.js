@@ -4,7 +4,7 @@ import { jsonLines } from "../../core/lines.js";
 import { signal } from "../../lib/core.js";
 import { plainText } from "./text.js";
 
-/** @import {JobLogLine} from "../../core/api_types.js" */
+/** @import {JobLogLine, LogCursor} from "../../core/api_types.js" */
 
 /**
  * @typedef {object} Line
@@ -15,12 +15,12 @@ import { plainText } from "./text.js";
  * @property {string} stream
  * @property {string} raw With colour codes.
  * @property {string} text
+ * @property {boolean} [isReplaced] Whether it had no end, and has come again since.
  */
 
 export const MAX_LINES = 100_000;
+const DEFAULT_TAIL = 1000;
 const MAX_CHARACTERS = 32 * 2 ** 20;
-/** A new connection begins this much before the newest line, because the clocks of nodes differ. */
-const OVERLAP_MICROS = 60e6;
 /** An idle log has a heartbeat each second, but a search may keep the first line back. */
 const SILENCE_MS = 45_000;
 const MAX_PAUSE_MS = 10_000;
@@ -30,52 +30,33 @@ const DRAW_EVERY_MS = 100;
 const micros = (time) =>
   time ? Date.parse(time) * 1000 + Number((/\.\d{3}(\d{1,3})/.exec(time)?.[1] ?? "").padEnd(3, "0")) : 0;
 
-/** @param {Line} line */
-const sourceOf = (line) => `${line.alloc} ${line.stream} ${line.task}`;
-
-/**
- * A filter for the lines that a new connection repeats: whether a line is newer than the `held` lines.
- * @param {Line[]} held
- * @returns {(line: Line) => boolean}
- */
-function newerThan(held) {
-  // Lines that were written together share their time. Among them, the last one is known by its text and how often that occurred.
-  /** @type {Map<string, {time: number, raw: string, times: number}>} */
-  const ends = new Map();
-  for (const line of held.toReversed()) {
-    const end = ends.get(sourceOf(line));
-    if (!end) ends.set(sourceOf(line), { time: line.time, raw: line.raw, times: 1 });
-    else if (end.time === line.time && end.raw === line.raw) end.times++;
-  }
-  const start = held[0]?.time ?? 0;
-  return (line) => {
-    const end = ends.get(sourceOf(line));
-    if (!end) return !line.time || line.time >= start;
-    if (line.time !== end.time) return line.time > end.time;
-    if (!end.times) return true;
-    if (line.raw === end.raw) end.times--;
-    return false;
-  };
-}
+/** @param {JobLogLine} entry */
+const streamKey = (entry) => `${entry.Allocation}/${entry.Task}/${entry.Stream}`;
 
 export class LogFeed {
   /** @type {Line[]} Oldest first. */
   lines = [];
-  /** Number of lines so far, including dropped lines. */
+  /** Number of lines so far, including dropped and replaced lines. */
   total = 0;
+  /** Whether older lines than the first exist, or may exist. */
+  isCut = false;
   /** @type {"loading" | "live" | "disconnected"} */
   state = "loading";
   /** @type {ApiError | undefined} */
   error;
-  /** @type {Map<string, JobLogLine>} Why output is missing, by allocation, or by the reason itself if it is about none. */
+  /** @type {Map<string, JobLogLine>} Why output is missing. The report of a silent node goes when the node is back. */
   missing = new Map();
   /** Changes after the fields above, at most ten times a second. */
   version = signal(0);
   #params;
+  /** @type {LogCursor | undefined} Where a new connection continues; unset until the past lines have come. */
+  #cursor;
+  /** @type {Map<string, Line>} The line without an end of each stream. */
+  #unfinished = new Map();
   #characters = 0;
   #isDrawPlanned = false;
 
-  /** @param {import("../../core/address.js").Params} params */
+  /** @param {import("../../core/address.js").Params & {tail?: number}} params */
   constructor(params) {
     this.#params = params;
   }
@@ -117,27 +98,28 @@ export class LogFeed {
   async #read(stopped, onLive) {
     const silence = new AbortController();
     let watchdog = setTimeout(() => silence.abort(), SILENCE_MS);
-    const newest = this.lines.reduce((time, line) => Math.max(time, line.time), 0);
-    const since = new Date(Math.max(newest - OVERLAP_MICROS, this.lines[0]?.time ?? 0) / 1000).toISOString();
-    const params = { ...this.#params, ...(newest && { since, tail: MAX_LINES }), follow: true, stale: true };
-    const isNew = newerThan(this.lines);
+    const params = { tail: DEFAULT_TAIL, ...this.#params, follow: true, stale: true };
+    const options = { params, signal: AbortSignal.any([stopped, silence.signal]) };
     try {
-      const response = await request("/orch/job-logs", { params, signal: AbortSignal.any([stopped, silence.signal]) });
+      const response = await (this.#cursor
+        ? request("/orch/job-logs", { ...options, method: "PUT", body: this.#cursor, isQuery: true })
+        : request("/orch/job-logs", options));
       this.error = undefined;
-      this.missing.clear();
-      let isPast = true;
+      /** @type {JobLogLine[] | undefined} They count only once they are complete. */
+      let past = [];
       for await (const entries of jsonLines(response)) {
         if (stopped.aborted) return;
         clearTimeout(watchdog);
         watchdog = setTimeout(() => silence.abort(), SILENCE_MS);
         for (const entry of /** @type {JobLogLine[]} */ (entries)) {
-          if (entry.Error) this.missing.set(entry.Allocation || entry.Error, entry);
-          else if (entry.Allocation) this.#add(entry, isPast ? isNew : undefined);
-          else if (isPast) [isPast, this.state] = [false, "live"];
-          else continue;
-          this.#changed();
+          const isHeartbeat = !entry.Allocation && !entry.Error && !entry.ReturnedNode;
+          if (past && isHeartbeat) {
+            this.#takePast(past, params.tail);
+            past = undefined;
+          } else if (past) past.push(entry);
+          else if (!isHeartbeat) this.#take(entry);
         }
-        if (!isPast) onLive();
+        if (!past) onLive();
         this.#dropOldest();
       }
     } finally {
@@ -145,15 +127,57 @@ export class LogFeed {
     }
   }
 
-  /** @type {(entry: JobLogLine, isNew?: (line: Line) => boolean) => void} */
-  #add({ Time, Allocation: alloc = "", Task: task = "", Stream: stream = "", Text = "", Truncated }, isNew) {
-    const raw = Truncated ? `${Text} […]` : Text;
+  /** @type {(entries: JobLogLine[], tail: number) => void} */
+  #takePast(entries, tail) {
+    if (!this.#cursor) {
+      const lines = entries.filter((entry) => !entry.Error);
+      this.isCut = lines.length >= tail;
+      this.#cursor = { Positions: {}, Since: (this.isCut && lines[0]?.Time) || null };
+    }
+    // The new connection names the nodes that are still silent.
+    this.#forgetSilence(() => true);
+    for (const entry of entries) this.#take(entry);
+    this.state = "live";
+    this.#changed();
+  }
+
+  /** @param {JobLogLine} entry */
+  #take(entry) {
+    if (entry.ReturnedNode) this.#forgetSilence((node) => node === entry.ReturnedNode);
+    else if (entry.Error) this.missing.set(`${entry.Allocation} ${entry.SilentNode ?? entry.Error}`, entry);
+    else this.#add(entry);
+    this.#changed();
+  }
+
+  /** @param {(node: string) => boolean} isBack */
+  #forgetSilence(isBack) {
+    for (const [key, { SilentNode }] of this.missing) if (SilentNode && isBack(SilentNode)) this.missing.delete(key);
+  }
+
+  /** @param {JobLogLine} entry */
+  #add(entry) {
+    const { Time, Allocation: alloc = "", Task: task = "", Stream: stream = "", Text = "", Next } = entry;
+    const key = streamKey(entry);
+    const raw = entry.Truncated ? `${Text} […]` : Text;
     const line = { id: this.total, time: micros(Time), alloc, task, stream, raw, text: plainText(raw) };
-    this.missing.delete(alloc);
-    if (isNew && !isNew(line)) return;
+    if (Next && this.#cursor?.Positions) this.#cursor.Positions[key] = Next;
+    this.#removeUnfinished(key);
+    if (entry.Unfinished) this.#unfinished.set(key, line);
     this.lines.push(line);
     this.total++;
     this.#characters += raw.length;
+  }
+
+  /** @param {string} key */
+  #removeUnfinished(key) {
+    const line = this.#unfinished.get(key);
+    if (!line) return;
+    this.#unfinished.delete(key);
+    line.isReplaced = true;
+    const index = this.lines.lastIndexOf(line);
+    if (index < 0) return;
+    this.lines.splice(index, 1);
+    this.#characters -= line.raw.length;
   }
 
   #dropOldest() {
@@ -161,6 +185,7 @@ export class LogFeed {
     while (this.lines.length - dropped > MAX_LINES || this.#characters > MAX_CHARACTERS)
       this.#characters -= this.lines[dropped++]?.raw.length ?? 0;
     this.lines.splice(0, dropped);
+    this.isCut ||= dropped > 0;
   }
 
   #changed() {

@@ -28,7 +28,7 @@ export const patternSources = () => [sourceOf("search"), sourceOf("hide")];
  */
 export function compileSearch(sources) {
   try {
-    const [pattern, hidden] = sources.map((source) => (source ? new RegExp(source, "gi") : undefined));
+    const [pattern, hidden] = sources.map((source) => (source ? new RegExp(source, "giu") : undefined));
     // Each line is tested once, although the log is drawn ten times a second.
     let [found, tested] = [/** @type {Line[]} */ ([]), -1];
     /** @param {Line} line */
@@ -37,7 +37,7 @@ export function compileSearch(sources) {
     /** @param {Line[]} lines The lines of the last call; old lines may be dropped, and new lines appended. */
     const select = (lines) => {
       const oldest = lines[0]?.id ?? Infinity;
-      found = found.filter((line) => line.id >= oldest).concat(lines.filter(isShown));
+      found = found.filter((line) => line.id >= oldest && !line.isReplaced).concat(lines.filter(isShown));
       tested = lines.at(-1)?.id ?? tested;
       return found;
     };

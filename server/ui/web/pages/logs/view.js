@@ -1,7 +1,8 @@
 // The log of a job, an allocation or a task, with its controls.
 import { param, preference, setParams } from "../../core/address.js";
+import { path } from "../../core/api.js";
 import { compareNames, count, number, short } from "../../core/format.js";
-import { hasLeader } from "../../core/read.js";
+import { hasLeader, useRead } from "../../core/read.js";
 import { token } from "../../core/session.js";
 import { useEffect, useMemo, useState } from "../../lib/core.js";
 import { Failure, Notice, State } from "../../parts/basics.js";
@@ -76,6 +77,13 @@ function NoLines({ feed, isFiltered }) {
   );
 }
 
+/** @type {(job: import("../../core/address.js").JobKey) => Map<string, string>} Names such as `web[2]`, by allocation. */
+function useInstances(job) {
+  const params = { namespace: job.Namespace, task_states: "false", per_page: MAX_CHOICES };
+  const { data } = useRead(path("/job/{job_id}/allocations", job.ID), { params, watch: [`Allocation:${job.ID}`] });
+  return useMemo(() => new Map(data?.map((it) => [it.ID, it.Name.slice(it.JobID.length + 1)])), [data]);
+}
+
 /** @param {Line[]} lines The sources and days that occur, which decide what the columns and choices show. */
 function survey(lines) {
   const [allocs, tasks] = [new Set(/** @type {string[]} */ ([])), new Set(/** @type {string[]} */ ([]))];
@@ -136,6 +144,8 @@ export function LogView({ job, alloc, task, tasks = [] }) {
   );
   const state = feed.error?.status === 404 ? "not found" : pause && feed.state === "live" ? "paused" : feed.state;
   const taskWidth = seen.tasks.length > 1 ? Math.min(Math.max(...seen.tasks.map((name) => name.length)), 16) : 0;
+  const instances = useInstances(job);
+  const instanceWidth = Math.min(Math.max(8, ...[...instances.values()].map((name) => name.length)), 16);
   const download = () =>
     saveFile(`${[job.ID, short(chosen.alloc), chosen.task].filter(Boolean).join("-")}.log`, [
       lines.map(asText).join(""),
@@ -159,15 +169,20 @@ export function LogView({ job, alloc, task, tasks = [] }) {
       )}
       {feed.error && ![0, 404].includes(feed.error.status) && <Failure error={feed.error} what="the log" />}
       <Missing missing={feed.missing} />
+      {feed.isCut && param("since") && (
+        <Notice tone="warn" title={`This range has more lines than the last ${number(feed.lines.length)}`}>
+          <p>Search for a text, or choose an allocation. The files of an allocation have all its lines.</p>
+        </Notice>
+      )}
       <div
         class={`log card ${seen.hasDays ? "has-days" : ""} ${taskWidth ? "has-tasks" : ""}`}
-        style={{ "--task": `${taskWidth}ch` }}
+        style={{ "--task": `${taskWidth}ch`, "--instance": `${instanceWidth}ch` }}
       >
         <div class="log-head row">
           <State of={state} tone={TONES[state] ?? "idle"} />
           <span class="muted">
             {lines.length < held.length && `${number(lines.length)} of `}
-            {feed.total > feed.lines.length && "the last "}
+            {feed.isCut && "the last "}
             {count(held.length, "line")}
           </span>
           {sources[0] && !param("since") && (
@@ -193,7 +208,14 @@ export function LogView({ job, alloc, task, tasks = [] }) {
             </button>
           </div>
         </div>
-        <LogWindow lines={lines} pattern={search.pattern} wraps={wraps} follows={!pause} onMove={onMove} />
+        <LogWindow
+          lines={lines}
+          instances={instances}
+          pattern={search.pattern}
+          wraps={wraps}
+          follows={!pause}
+          onMove={onMove}
+        />
         {!lines.length && <NoLines feed={feed} isFiltered={isFiltered} />}
         {waiting > 0 && (
           <button type="button" class="button primary log-more" onClick={togglePause}>

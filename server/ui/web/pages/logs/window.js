@@ -38,8 +38,8 @@ function topsOf(lines, columns) {
 /** @type {(value: number, digits?: number) => string} */
 const padded = (value, digits = 2) => String(value).padStart(digits, "0");
 
-/** @param {{line: Line, pattern?: RegExp}} props */
-function Row({ line, pattern }) {
+/** @param {{line: Line, instance?: string, pattern?: RegExp}} props */
+function Row({ line, instance, pattern }) {
   return useMemo(() => {
     const at = new Date(line.time / 1000);
     const day = `${padded(at.getMonth() + 1)}-${padded(at.getDate())} `;
@@ -56,8 +56,14 @@ function Row({ line, pattern }) {
             </>
           )}
         </span>
-        <a class="log-alloc log-ink" style={hue} tabindex={-1} href={allocationLink(line.alloc)}>
-          {short(line.alloc)}
+        <a
+          class="log-alloc log-ink"
+          style={hue}
+          tabindex={-1}
+          href={allocationLink(line.alloc)}
+          title={short(line.alloc)}
+        >
+          {instance ?? short(line.alloc)}
         </a>
         <span class="log-task" title={line.task}>
           {line.task}
@@ -68,18 +74,19 @@ function Row({ line, pattern }) {
         <span class="log-text">{styledText(line, pattern)}</span>
       </div>
     );
-  }, [line, pattern]);
+  }, [line, instance, pattern]);
 }
 
 /**
  * @param {object} props
  * @param {Line[]} props.lines
+ * @param {Map<string, string>} props.instances The names of the allocations that the servers know, by ID.
  * @param {RegExp} [props.pattern] Its matches are marked.
  * @param {boolean} props.wraps
  * @param {boolean} props.follows Whether the last line stays in sight.
  * @param {(isAtEnd: boolean) => void} props.onMove The user has scrolled up, or down to the end.
  */
-export function LogWindow({ lines, pattern, wraps, follows, onMove }) {
+export function LogWindow({ lines, instances, pattern, wraps, follows, onMove }) {
   const element = useRef(/** @type {HTMLDivElement | null} */ (null));
   const [columns, setColumns] = useState(100);
   const [height, setHeight] = useState(0);
@@ -148,7 +155,7 @@ export function LogWindow({ lines, pattern, wraps, follows, onMove }) {
       </div>
       <div style={{ paddingTop: `${tops[first]}px`, minHeight: `${end}px` }}>
         {lines.slice(first, last + 1).map((line) => (
-          <Row key={line.id} line={line} pattern={pattern} />
+          <Row key={line.id} line={line} instance={instances.get(line.alloc)} pattern={pattern} />
         ))}
       </div>
     </div>
