@@ -34,6 +34,7 @@ pub mod acl_login;
 pub mod agent;
 pub mod allocation;
 pub mod apps;
+pub mod audit;
 pub mod certificate;
 pub mod csi;
 pub mod deployment;

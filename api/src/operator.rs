@@ -263,28 +263,3 @@ impl SchedulerConfiguration {
         })
     }
 }
-
-/// A completed request in the audit log of an agent.
-#[derive(Debug, Clone, PartialEq, GoJson)]
-pub struct AuditRow {
-    /// When it was answered, in RFC 3339.
-    pub time: String,
-    /// Its HTTP method.
-    pub operation: String,
-    /// Its path.
-    pub endpoint: String,
-    /// The namespace in its query.
-    pub namespace: String,
-    /// Name of its token, if the agent knew it.
-    pub token: String,
-    /// Accessor ID of its token; empty without one.
-    pub accessor: String,
-    /// The address that it came from.
-    pub address: String,
-    /// HTTP status of the response.
-    pub status: u64,
-    /// Whether access control has permitted it.
-    pub allowed: bool,
-    /// What has decided that, such as the token's policies.
-    pub by: String,
-}

@@ -48,6 +48,7 @@ const NEVER_EMPTY = {
   AnalysisState: ["Steps"],
   App: ["Jobs", "Services", "Warnings", "Data", "DataLosses"],
   AppChange: ["Warnings", "DataLosses"],
+  AuditPage: ["Rows", "Searched", "WithoutLog", "Silent"],
   AutopilotHealth: ["Servers"],
   Curves: ["CPU", "MemoryMB", "Restarts", "Requests", "Errors", "MedianMs", "P95Ms"],
   Deployment: ["TaskGroups"],

@@ -7,12 +7,14 @@
 mod chain;
 mod file;
 mod log;
+mod read;
 mod verify;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub use self::log::{AuditError, AuditLog};
+pub use self::read::read_backwards;
 pub use self::verify::{Damage, Verified, verify};
 
 /// Whether a record must be on the disk before its request is carried out.

@@ -99,7 +99,13 @@ pub(super) async fn recorded(
         Err(ConsensusError::Rejected(_)) => 409,
         Err(_) => 500,
     };
+    let (kind, name) = match subject {
+        Subject::Job(job) => ("job", job.job_id.to_string()),
+        Subject::Service(service) => ("standalone service", service.name.to_string()),
+    };
+    let verb = if *cause == PRUNE { "Stop" } else { "Register" };
     let details = [
+        ("action".to_owned(), json!({ "text": format!("{verb} a {kind}"), "subject": name, "read_only": false })),
         ("decision".to_owned(), json!({ "allowed": true, "by": by })),
         ("response".to_owned(), json!({ "status_code": status_code })),
     ];

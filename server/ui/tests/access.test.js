@@ -332,7 +332,7 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
 
   await follow(page, "Audit log");
   await page
-    .getByRole("row", { name: /Bootstrap Token PUT \/v1\/namespace\/apps done, 200/ })
+    .getByRole("row", { name: /Bootstrap Token Create or update a namespace apps PUT \/v1\/namespace\/apps done, 200/ })
     .first()
     .waitFor();
   await page
@@ -343,6 +343,10 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
   await page.getByRole("searchbox").fill("self refused");
   await page.getByRole("row", { name: "done, 200" }).first().waitFor({ state: "detached" });
   await page.getByRole("row", { name: "GET /v1/acl/token/self refused, 403" }).first().waitFor();
+  await page.getByRole("searchbox").fill("update APPS bootstrap");
+  await page.getByRole("row", { name: "refused, 403" }).first().waitFor({ state: "detached" });
+  await page.getByText("to the oldest kept record").waitFor();
+  assert.deepEqual(new Set(await page.locator("tbody strong").allTextContents()), new Set(["apps"]));
 });
 
 browse(

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Caller;
+use super::action::Action;
 use crate::agent::Agent;
 use crate::control::Consistency;
 
@@ -23,6 +24,9 @@ const ATTRIBUTION: HeaderName = HeaderName::from_static("x-orch-attribution");
 pub(crate) struct Attribution {
     pub(crate) auth: Option<Value>,
     pub(crate) decided_by: Option<String>,
+    /// A client does not know the routes that it forwards.
+    #[serde(default)]
+    pub(crate) action: Option<Action>,
 }
 
 impl Attribution {
@@ -55,9 +59,9 @@ impl Attribution {
             return from_server.clone();
         }
         let Some(accessor) = caller.accessor() else {
-            return Self { auth: None, decided_by: Some(decider_without_token(caller, agent)) };
+            return Self { decided_by: Some(decider_without_token(caller, agent)), ..Self::default() };
         };
-        let only_accessor = || Self { auth: Some(json!({ "accessor_id": accessor })), decided_by: None };
+        let only_accessor = || Self { auth: Some(json!({ "accessor_id": accessor })), ..Self::default() };
         let Some(control) = &agent.control else { return only_accessor() };
         let Ok(view) = control.view(Consistency::Stale).await else { return only_accessor() };
         let Some(token) = view.acl_token(&accessor) else { return only_accessor() };
@@ -75,7 +79,7 @@ impl Attribution {
                 format!("policies {}", names.join(", "))
             }
         };
-        Self { auth: Some(auth), decided_by: Some(decided_by) }
+        Self { auth: Some(auth), decided_by: Some(decided_by), action: None }
     }
 }
 

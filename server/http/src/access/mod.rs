@@ -21,6 +21,7 @@ use orch_model::{Namespace, NodeId};
 use orch_state::Command;
 use orch_state::commands::Subject;
 
+pub(crate) mod action;
 mod attribution;
 mod authorise;
 mod caller;

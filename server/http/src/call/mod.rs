@@ -29,6 +29,7 @@ pub(crate) mod unsent;
 pub(crate) mod write;
 
 use self::contract::{Contract, Shape};
+use crate::access::action::KnownAction;
 use crate::access::{Access, Caller, Lease, Resolver, Target, lacking, lacking_right};
 use crate::agent::Agent;
 use crate::caches::mesh_survey::MeshSurvey;
@@ -190,6 +191,13 @@ impl Call {
     /// An extension of the request.
     pub(crate) fn extension<T: Clone + Send + Sync + 'static>(&self) -> Option<T> {
         self.request.lock().extensions().get().cloned()
+    }
+
+    /// Tells the audit log the name of what the request changes, where its path does not.
+    pub(crate) fn note_subject(&self, name: &str) {
+        if let Some(action) = self.extension::<KnownAction>() {
+            action.set_subject(name);
+        }
     }
 
     /// The SHA-256 of a header's value, for secrets of which only that is known.

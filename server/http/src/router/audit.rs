@@ -1,7 +1,7 @@
 //! The records of requests in the audit log.
 //!
 //! The agent that gets a request from a user writes two records: one when it arrives, one before the response is sent.
-//! They never contain bodies, queries or tokens.
+//! Of bodies and queries they contain only the name of what is changed, and never a token.
 
 use std::sync::Arc;
 
@@ -10,11 +10,14 @@ use orch_audit::AuditError;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
+use crate::access::action::{Action, KnownAction, name_of};
 use crate::access::{Attribution, KnownCaller};
 use crate::agent::Agent;
 use crate::agent::audit_trail::{AuditStage, AuditTrail};
+use crate::control::Consistency;
 use crate::error::{Error, Kind};
 use crate::protocol::params::Params;
+use crate::route::Route;
 use crate::{Request, Response};
 
 /// The address from which a request was sent.
@@ -59,6 +62,9 @@ impl AuditedRequest {
         if let Some(auth) = &attribution.auth {
             details.insert("auth".into(), auth.clone());
         }
+        if let Some(action) = &attribution.action {
+            details.insert("action".into(), json!(action));
+        }
         let mut decision = json!({ "allowed": status != StatusCode::FORBIDDEN });
         if let Some(by) = &attribution.decided_by {
             decision["by"] = by.as_str().into();
@@ -76,13 +82,40 @@ impl AuditedRequest {
     }
 }
 
-/// The sender of the request that `response` answers. Removes another agent's attribution from the response.
-pub(super) async fn attribute(agent: &Agent, caller: &KnownCaller, response: &mut Response) -> Attribution {
+/// Notes what a request to `route` does. `name` is the parameter in its path.
+pub(super) async fn note_action(action: &KnownAction, agent: &Agent, route: &Route, name: &str, changes: bool) {
+    action.set(route.about, !changes);
+    if !changes {
+        return;
+    }
+    // Before the change, which may delete the record.
+    let view = match &agent.control {
+        Some(control) => control.view(Consistency::Stale).await.ok(),
+        None => None,
+    };
+    let known = view.and_then(|view| name_of(route.contract.path, name, &view));
+    action.set_subject(known.as_deref().unwrap_or(name));
+}
+
+/// The sender and the action of the request that `response` answers. Removes another agent's attribution from the response.
+pub(super) async fn attribute(
+    agent: &Agent,
+    caller: &KnownCaller,
+    action: &KnownAction,
+    response: &mut Response,
+) -> Attribution {
     let forwarded = Attribution::take(response.headers_mut());
-    match (caller.0.get(), forwarded) {
+    let of_other = forwarded.as_ref().and_then(|forwarded| forwarded.action.clone());
+    let action = match (action.get(), of_other) {
+        // The agent that has read the body may know the subject.
+        (Some(own), Some(other)) if own.subject.is_empty() => Some(Action { subject: other.subject, ..own }),
+        (own, other) => own.or(other),
+    };
+    let sender = match (caller.0.get(), forwarded) {
         // A client forwards only to servers, and they decide. A server also forwards to nodes, which it does not trust.
         (Some(_), Some(forwarded)) if agent.control.is_none() => forwarded,
         (Some(caller), _) => Attribution::of(caller, agent).await,
         (None, forwarded) => forwarded.unwrap_or_default(),
-    }
+    };
+    Attribution { action, ..sender }
 }

@@ -18,6 +18,7 @@ mod table;
 
 use self::audit::AuditedRequest;
 use self::table::Table;
+use crate::access::action::KnownAction;
 use crate::access::{Attribution, Door, KnownCaller, Resolver, authorise, denied};
 use crate::agent::Agent;
 use crate::caches::replies::{Replies, RequestKey};
@@ -144,9 +145,11 @@ async fn respond_with_audit(state: &RouterState, mut request: Request) -> Respon
         return error.into_response();
     }
     let caller = KnownCaller::default();
+    let action = KnownAction::default();
     request.extensions_mut().insert(caller.clone());
+    request.extensions_mut().insert(action.clone());
     let mut response = Box::pin(respond(state, request)).await;
-    let attribution = audit::attribute(agent, &caller, &mut response).await;
+    let attribution = audit::attribute(agent, &caller, &action, &mut response).await;
     if let Some(audited) = &audited
         && let Err(error) = audited.completed(&attribution, response.status()).await
     {
@@ -229,7 +232,8 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     // Servers may know routes that this client does not.
     if shared.agent.control.is_none() && !found.is_some_and(|found| found.is_of_every_agent()) {
-        found = table::CUT_OFF.find(&path).filter(|_| !changes && state.audience == Audience::Users);
+        let is_for_user = state.audience == Audience::Users && !is_upgrade;
+        found = if is_for_user { table::CUT_OFF.find(&path) } else { None };
         route = found.and_then(|found| found.route(verb));
         match &shared.agent.local {
             Some(local) if route.is_some() && local.is_cut_off().await => {}
@@ -244,6 +248,10 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     let found = found.ok_or_else(Error::unknown_path)?;
     let route = route.ok_or_else(Error::method)?;
+    let changes = changes && !route.is_query;
+    if let Some(action) = request.extensions().get::<KnownAction>().cloned() {
+        audit::note_action(&action, &shared.agent, route, found.name, changes).await;
+    }
     if changes && door != Door::Servers {
         shared.callers.learn_whether_secured(route.contract.access).await?;
     }

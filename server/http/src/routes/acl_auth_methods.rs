@@ -22,7 +22,7 @@ use crate::route::{Access, Home, Route};
 const SCOPES: [Scope; 1] = [Scope::Table(Table::AuthMethods)];
 const MISSING: &str = "ACL auth-method not found";
 /// Name of the tokens, unless the method has a format of its own.
-const NAME_FORMAT: &str = "${auth_method_type}-${auth_method_name}";
+pub(super) const NAME_FORMAT: &str = "${auth_method_type}-${auth_method_name}";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

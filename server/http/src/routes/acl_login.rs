@@ -40,6 +40,10 @@ const ONE_TIME_TTL: Nanos = Nanos::from_secs(600);
 /// Associated data (AAD) for sealing the state of a login that has begun.
 const STATE_CONTEXT: &[u8] = b"pending login";
 
+/// The claims that name who has logged in, the most readable first.
+const HOLDER_CLAIMS: [&str; 3] = ["email", "preferred_username", "sub"];
+const MAX_HOLDER_CHARS: usize = 100;
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::put("/v1/acl/login", Access::Anyone, "Log in with the token of a program", login)
@@ -120,8 +124,15 @@ async fn grant(call: &Call, method: &AuthMethod, claims: &serde_json::Value) -> 
     }
     let format = method.token_name_format.replace("${auth_method_type}", method.kind.as_str());
     let format = format.replace("${auth_method_name}", &method.name);
+    let mut name = mapped.interpolate(&format).unwrap_or(format);
+    // The default names only the method, and the audit log must tell its users apart.
+    if method.token_name_format == super::acl_auth_methods::NAME_FORMAT
+        && let Some(holder) = HOLDER_CLAIMS.iter().find_map(|claim| claims[claim].as_str())
+    {
+        name = format!("{name} ({})", holder.chars().take(MAX_HOLDER_CHARS).collect::<String>());
+    }
     let definition = Definition {
-        name: mapped.interpolate(&format).unwrap_or(format),
+        name,
         kind: if is_management { AclTokenKind::Management } else { AclTokenKind::Client },
         policies,
         roles,

@@ -95,6 +95,7 @@ async fn read_role(call: Call, is_wanted: impl Fn(&StoredRole) -> bool) -> Resul
 async fn put(mut call: Call, id: String) -> Result<Response, Error> {
     must_be_enabled(&call)?;
     let given: AclRole = call.json().await?;
+    call.note_subject(&given.name);
     if !id.is_empty() && !given.id.is_empty() && given.id != id {
         return Err(Error::invalid("ACL role ID does not match request path"));
     }

@@ -197,6 +197,7 @@ async fn delete(call: Call, id: String) -> Result<Response, Error> {
 async fn create(mut call: Call) -> Result<Response, Error> {
     must_be_enabled(&call)?;
     let given: AclToken = call.json().await?;
+    call.note_subject(&given.name);
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let accessor = id_or_new(&given.accessor_id, "AccessorID")?;
     let id = AclTokenId::from_uuid(accessor);

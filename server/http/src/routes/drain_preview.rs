@@ -23,6 +23,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Show where a drain would move the allocations of a node, and change nothing. The body is that of a drain",
             preview,
         )
+        .changes_nothing()
         .takes::<NodeDrainRequest>()
         .answers::<DrainPreview>(),
     ]

@@ -36,6 +36,7 @@ const PREFIX_CONTEXTS: [&str; 5] = ["deployment", "evals", "host_volumes", "scal
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::put("/v1/search/fuzzy", ANYTHING, "Find objects by a part of their name", fuzzy)
+            .changes_nothing()
             .takes::<FuzzySearchRequest>()
             .reads::<FuzzySearchResponse>(),
     ]

@@ -64,6 +64,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .reads::<JobSubmission>()
         .params(&[number("version", "Version of the job")]),
         Route::put("/v1/job/{job_id*}/plan", PLAN, "Show what registering a job would change", plan)
+            .changes_nothing()
             .at_home(Home::OfJob)
             .takes::<JobPlanRequest>()
             .answers::<JobPlanResponse>(),

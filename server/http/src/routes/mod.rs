@@ -176,6 +176,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
             vec![
                 overview::routes(),
                 usage::routes(),
+                audit_log::routes_of_every_agent(),
                 audit_log::routes(),
                 operator::routes(),
                 autopilot::routes(),
@@ -191,7 +192,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
 pub(crate) static USERS_OF_CLIENT: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let routes = [
         agent::routes(),
-        audit_log::routes(),
+        audit_log::routes_of_every_agent(),
         client::routes(),
         diagnostics::routes(),
         files::routes(),
@@ -229,6 +230,7 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
 /// Their requests are for the agent that gets them: a client must not forward them to a server.
 pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let routes = [
+        audit_log::routes_between_agents(),
         volumes::routes_between_agents(),
         volume_archives::routes_between_agents(),
         volume_moves::routes_between_agents(),

@@ -78,6 +78,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     } else if !name.is_empty() && given.name != name {
         return Err(Error::invalid("Namespace name does not match the one in the path"));
     }
+    call.note_subject(&given.name);
     let namespace = given.to_model().map_err(Error::invalid)?;
     if !namespace.queue.is_default() && call.agent.control()?.view(Consistency::Stale).await?.rules() < RULES_WITH_QUEUE
     {

@@ -114,6 +114,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     } else if !name.is_empty() && given.name != name {
         return Err(Error::invalid("node pool name does not match the one in the path"));
     }
+    call.note_subject(&given.name);
     let pool = given.to_model().map_err(Error::invalid)?;
     call.write_plain(Command::PutNodePool(commands::PutNodePool { pool })).await
 }

@@ -98,6 +98,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     } else if !name.is_empty() && given.name != name {
         return Err(Error::invalid("Quota name does not match the one in the path"));
     }
+    call.note_subject(&given.name);
     let quota = given.to_model(&call.agent.info.region).map_err(Error::invalid)?;
     call.write_plain(Command::ChangeQuota(ChangeQuota::Put(quota))).await
 }

@@ -54,6 +54,7 @@ pub(super) const ANYTHING: Access = Access::Any(&[
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::put("/v1/search", ANYTHING, "Find objects by the beginning of their ID", prefix)
+            .changes_nothing()
             .takes::<SearchRequest>()
             .reads::<SearchResponse>(),
     ]

@@ -28,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
                  Jobs need `submit-job` or `plan-job`. Nothing is written";
     vec![
         Route::put("/v1/orch/simulate", Access::Node(Level::Read), about, simulate)
+            .changes_nothing()
             .takes::<SimulationRequest>()
             .answers::<SimulationResult>(),
     ]

@@ -113,6 +113,7 @@ async fn restore(mut call: Call) -> Result<Response, Error> {
     }
     let entry = found.entries.pop().ok_or_else(|| Error::not_found("the trash has no such entry"))?;
     let name = if request.name.is_empty() { entry.volume.name.clone() } else { request.name };
+    call.note_subject(&name);
     // A restore must not open files to the caller that were closed before.
     if entry.origin == TrashEntry::STICKY_DISK {
         call.require(&namespace, &[Capability::ReadFs])?;

@@ -242,6 +242,7 @@ async fn create_for_import(mut call: Call) -> Result<Response, Error> {
 async fn requested(call: &mut Call, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {
     let request: HostVolumeWriteRequest = call.json().await?;
     let requested = request.volume.ok_or_else(|| Error::invalid("missing volume definition: set Volume"))?;
+    call.note_subject(&requested.name);
     checked(call, requested, origin)
 }
 

@@ -44,10 +44,10 @@ async fn client_router(servers: &Arc<Servers>, path: &Path) -> axum::Router {
     router_of(agent, path, Vec::new())
 }
 
-/// The token and the decision in the newest record.
-fn last_attribution(path: &Path) -> (Value, Value) {
+/// The token, the decision and the action in the newest record.
+fn last_attribution(path: &Path) -> (Value, Value, Value) {
     let record: Value = serde_json::from_str(fs::read_to_string(path).unwrap().lines().last().unwrap()).unwrap();
-    (record["payload"]["auth"].clone(), record["payload"]["decision"].clone())
+    ["auth", "decision", "action"].map(|key| record["payload"][key].clone()).into()
 }
 
 #[tokio::test]
@@ -174,4 +174,33 @@ async fn the_end_of_the_log_can_be_read_newest_first() {
     };
     assert_eq!(read("tail=2").await, ["GET /v1/orch/audit 403", "GET /v1/jobs 200"]);
     assert_eq!(read("writes=true").await, ["GET /v1/orch/audit 403", "DELETE /v1/job/web 200"]);
+}
+
+#[tokio::test]
+async fn a_search_finds_a_change_by_verb_and_name_in_rotated_files_and_page_by_page() {
+    let servers = small_cluster();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let node = servers.state().nodes().next().unwrap().clone();
+    let open = router_of(agent(Some(servers), None, None), &path, Vec::new());
+    ask(&open, "DELETE", "/v1/job/web", "", "").await;
+    fs::rename(&path, dir.path().join("audit-1.log")).unwrap();
+    let new_job =
+        r#"{"Job": {"ID": "shop", "TaskGroups": [{"Name": "a", "Tasks": [{"Name": "a", "Driver": "mock_driver"}]}]}}"#;
+    ask(&open, "PUT", "/v1/jobs", "", new_job).await;
+    ask(&open, "PUT", "/v1/job/shop/plan", "", new_job).await;
+    ask(&open, "PUT", &format!("/v1/node/{}/drain", node.id), "", "{}").await;
+    let search = async |query: &str| {
+        let page = ask(&open, "GET", &format!("/v1/orch/audit/all?writes=true&{query}"), "", "").await.json();
+        let subjects: Vec<_> = page["Rows"].as_array().unwrap().iter().map(|row| row["Subject"].clone()).collect();
+        (json!(subjects), page["Next"].clone())
+    };
+    let name = &node.described.name;
+    assert_eq!(search("").await, (json!([name, "shop", "web"]), Value::Null));
+    for (words, subject) in [("STOP+web", "web"), ("register+shop", "shop"), (&format!("drain+{name}"), name)] {
+        assert_eq!(search(&format!("search={words}")).await.0, json!([subject]), "{words}");
+    }
+    let (first, next) = search("tail=2").await;
+    let second = search(&format!("tail=2&before={}", next.as_str().unwrap())).await;
+    assert_eq!((first, second), (json!([name, "shop"]), (json!(["web"]), Value::Null)));
 }

@@ -77,7 +77,8 @@ async fn a_program_logs_in_with_its_token_and_gets_what_the_rules_permit() {
         assert!(refused.body.contains("reads no claim as \"value.jobb\""), "{}", refused.body);
     }
     let granted = login().await.json();
-    assert_eq!((&granted["Policies"], &granted["Name"]), (&json!(["deploy-ci"]), &json!("JWT-ci")));
+    assert_eq!(granted["Policies"], json!(["deploy-ci"]));
+    assert!(granted["Name"].as_str().unwrap().starts_with("JWT-ci (global:default:"), "{granted}");
     assert!(granted["ExpirationTime"].is_string(), "{granted}");
     let secret = granted["SecretID"].as_str().unwrap();
     assert_eq!(ask(&router, "GET", "/v1/jobs", secret, "").await.status, StatusCode::OK);

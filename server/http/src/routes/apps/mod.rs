@@ -41,6 +41,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .takes::<AppSubmission>()
             .answers::<AppChange>(),
         Route::put("/v1/app/{name*}/plan", PLAN, "Show what a submission would change", submission::plan)
+            .changes_nothing()
             .params(&SUBMITTED)
             .takes::<AppSubmission>()
             .answers::<AppChange>(),

@@ -60,6 +60,7 @@ async fn put(call: Call) -> Result<Response, Error> {
     };
     let submitted = call.json().await?;
     let intention = canonical(&call, submitted)?;
+    call.note_subject(&format!("{} => {}", intention.source, intention.destination));
     let replaces = call.params.flag("replace")?.unwrap_or(false);
     write(&call, if replaces { IntentionChange::Put(intention) } else { IntentionChange::Create(intention) }).await
 }
@@ -70,6 +71,7 @@ async fn delete(call: Call) -> Result<Response, Error> {
         Answerer::Forwarded(response) => return Ok(response),
     };
     let key = named_in_query(&call)?.key();
+    call.note_subject(&format!("{} => {}", key.source, key.destination));
     let deletes_pair = call.params.flag("all")?.unwrap_or(false);
     if deletes_pair && !key.ports.is_empty() {
         return Err(Error::invalid("`all` cannot be combined with `port`"));

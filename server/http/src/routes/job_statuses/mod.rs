@@ -57,6 +57,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .lists::<JobStatusRow>()
             .params(&PARAMS),
         Route::put(PATH, Access::Body(&[Capability::ReadJob]), "The same for the jobs that the body names", named)
+            .changes_nothing()
             .takes::<JobStatusesRequest>()
             .lists::<JobStatusRow>()
             .params(&PARAMS),

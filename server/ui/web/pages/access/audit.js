@@ -1,19 +1,18 @@
-// The end of an agent's audit log.
+// The search in the audit logs of all agents.
 import { param, setParams } from "../../core/address.js";
-import { number, short } from "../../core/format.js";
+import { count, number, short } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
-import { Empty, loaded, State, Time } from "../../parts/basics.js";
-import { namespaceTag } from "../../parts/cells.js";
-import { FilterLine, Table } from "../../parts/list.js";
-import { isSearched, pageOf } from "../../parts/local_list.js";
-import { serversOf } from "../cluster/server_health.js";
+import { Empty, loaded, Notice, State, Time } from "../../parts/basics.js";
+import { byId, namespaceTag } from "../../parts/cells.js";
+import { FilterLine, searchText, Table } from "../../parts/list.js";
 
 /** @import {Tone} from "../../parts/basics.js" */
-/** @import {AuditRow} from "../../core/api_types.js" */
+/** @import {AuditPage, AuditRow} from "../../core/api_types.js" */
 
 /** @typedef {AuditRow & {times?: number}} Entry `times` counts the requests that the row stands for. */
 
-const TAIL = 1000;
+const TAIL = 100;
+const MAX_NAMED_AGENTS = 5;
 /** @type {Record<string, Tone>} */
 const TONES = { refused: "bad", failed: "warn", done: "good" };
 
@@ -33,80 +32,112 @@ function foldRefusedReads(entries) {
 }
 
 /** @param {Entry} it */
-const request = ({ Operation, Endpoint, Namespace, times = 1 }) => (
+const request = ({ Action, Subject, Operation, Endpoint, Namespace, times = 1 }) => (
   <>
     {times > 1 && (
       <>
         <span class="tag">last of {number(times)} refused reads</span>{" "}
       </>
     )}
-    <code title={Endpoint}>
+    {Action} {Subject && <strong>{Subject}</strong>} {Namespace && namespaceTag(Namespace)}{" "}
+    <code class="muted">
       {Operation} {Endpoint}
-    </code>{" "}
-    {Namespace && namespaceTag(Namespace)}
+    </code>
   </>
 );
 
 /** @type {import("../../parts/list.js").Column<Entry>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => <Time at={it.Time} /> },
-  { title: "Token", cell: (it) => <span title={it.Accessor}>{it.Token || short(it.Accessor) || "none"}</span> },
-  { title: "Request", kind: "wide", cell: request },
+  { title: "Who", cell: (it) => <span title={it.Accessor}>{it.Token || short(it.Accessor) || "no token"}</span> },
+  { title: "Request", kind: "wide wrap", cell: request },
   {
     title: "Outcome",
     cell: (it) => <State of={`${outcomeOf(it)}, ${it.Status}`} tone={TONES[outcomeOf(it)]} />,
   },
   { title: "Decided by", kind: "minor", cell: (it) => it.By },
   { title: "From", kind: "minor", cell: (it) => <code>{it.Address}</code> },
+  { title: "Agent", kind: "minor", cell: (it) => it.Agent },
 ];
 
-export function AuditLog() {
-  const [server, hasReads] = [param("server"), param("reads") === "true"];
-  const names = useRead("/agent/members");
-  const read = useRead("/orch/audit", { params: { tail: TAIL, server_id: server, writes: !hasReads }, every: 5000 });
-  const found = (read.data ?? []).filter((it) =>
-    isSearched([it.Token, it.Accessor, it.Operation, it.Endpoint, it.Namespace, it.Address, outcomeOf(it)].join(" ")),
-  );
-  const [rows, pager] = pageOf(hasReads ? found : foldRefusedReads(found), "requests");
-  const choose = (/** @type {{currentTarget: HTMLSelectElement}} */ event) =>
-    setParams({ server: event.currentTarget.value, nextToken: "" });
-  const list = () =>
-    read.data?.length ? (
-      <>
-        {rows.length > 0 && <Table label="Requests" columns={COLUMNS} rows={rows} rowKey={JSON.stringify} />}
-        {pager}
-        <p class="muted">
-          Each agent records the requests that are sent to it. These are up to {number(TAIL)} from the end of its file.
-        </p>
-      </>
-    ) : (
-      <Empty title="No requests">
-        <p>The end of this agent's audit file has no {hasReads ? "request" : "change and no refusal"}.</p>
+/** @param {string[]} names */
+const listed = (names) =>
+  names.slice(0, MAX_NAMED_AGENTS).join(", ") +
+  (names.length > MAX_NAMED_AGENTS ? ` and ${number(names.length - MAX_NAMED_AGENTS)} more` : "");
+
+const SWITCH_ON = <code>{"audit { enabled = true }"}</code>;
+
+/** @param {{page: AuditPage, hasReads: boolean}} props */
+function Results({ page: { Rows, Next, Searched, WithoutLog, Silent }, hasReads }) {
+  if (!Searched.length && !Silent.length)
+    return (
+      <Empty title="No agent keeps an audit log">
+        <p>Add {SWITCH_ON} to the configuration of each, and restart it.</p>
       </Empty>
     );
   return (
     <>
-      <FilterLine label="Filter requests" hint="Filter by token, path, address or outcome">
-        <select aria-label="Agent" value={server} onChange={choose}>
-          <option value="">This agent</option>
-          {serversOf(names.data).map((it) => (
-            <option value={it.Name}>{it.Name}</option>
-          ))}
-        </select>
+      {Silent.length > 0 && (
+        <Notice tone="warn" title={`The records of ${count(Silent.length, "agent")} are missing`}>
+          <p>No answer from {listed(Silent)}.</p>
+        </Notice>
+      )}
+      {Rows.length ? (
+        <Table label="Requests" columns={COLUMNS} rows={hasReads ? Rows : foldRefusedReads(Rows)} rowKey={byId} />
+      ) : (
+        <Empty title={Next ? "No request matches so far" : "No request matches"} />
+      )}
+      <div class="row">
+        {param("nextToken") && (
+          <button type="button" class="button" onClick={() => setParams({ nextToken: "" })}>
+            Newest
+          </button>
+        )}
+        {Next && (
+          <button type="button" class="button" onClick={() => setParams({ nextToken: Next })}>
+            Older
+          </button>
+        )}
+        <span class="muted">
+          Searched {listed(Searched)},{" "}
+          {Next ? (
+            <>
+              back to <Time at={Next} />
+            </>
+          ) : (
+            "to the oldest kept record"
+          )}
+          .{" "}
+          {WithoutLog.length > 0 && (
+            <>
+              Requests to {listed(WithoutLog)} are not recorded: add {SWITCH_ON} there.
+            </>
+          )}
+        </span>
+      </div>
+    </>
+  );
+}
+
+export function AuditLog() {
+  const hasReads = param("reads") === "true";
+  const params = { tail: TAIL, search: searchText(), before: param("nextToken"), writes: !hasReads };
+  // Each search asks all agents, so it is not repeated by itself.
+  const read = useRead("/orch/audit/all", { params });
+  return (
+    <>
+      <FilterLine label="Search requests" hint="Search by verb, name or person, such as: stop web ann">
         <label class="choice">
           <input type="checkbox" checked={hasReads} onChange={() => setParams({ reads: !hasReads, nextToken: "" })} />
           Every read
         </label>
+        <button type="button" class="button" onClick={read.reload}>
+          Refresh
+        </button>
       </FilterLine>
-      {read.error?.status === 501 ? (
-        <Empty title="This agent keeps no audit log">
-          <p>
-            Add <code>{"audit { enabled = true }"}</code> to its configuration, and restart it.
-          </p>
-        </Empty>
-      ) : (
-        loaded(read, "the audit log", list)
-      )}
+      {loaded(read, "the audit log", (page) => (
+        <Results page={page} hasReads={hasReads} />
+      ))}
     </>
   );
 }
