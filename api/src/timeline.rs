@@ -15,6 +15,9 @@ pub struct Stats {
     pub step_seconds: u32,
     /// For a job, the sum of its groups; for a node, the whole machine.
     pub total: Curves,
+    /// For a node, the used MiB of the disk that has its allocations, with the points of `Total`.
+    #[json(rename = "DiskMB")]
+    pub disk_mb: Vec<Option<f64>>,
     /// The groups of a job, by name.
     pub groups: Vec<GroupCurves>,
     /// The versions of a job that were submitted in this time, oldest first.
@@ -93,6 +96,9 @@ pub struct JobChange {
     pub time: Time,
     /// Its difference from the version before in a few words, such as `notes:1 → notes:2`.
     pub summary: String,
+    /// The subject of its commit, if it is the version that a source has written last.
+    #[json(omit_empty)]
+    pub commit_subject: String,
     /// Status of its deployment; `null` if it had none, or that was garbage collected.
     pub status: Option<DeploymentStatus>,
     /// Why that deployment has failed, or "".

@@ -23,6 +23,12 @@ pub struct UsageRow {
     /// Memory in MiB, rounded up; without the page cache, where the driver can tell it apart.
     #[json(rename = "MemoryMB")]
     pub memory_mb: u64,
+    /// For a node: the size in MiB of the disk that has its allocations; 0 if that is not known.
+    #[json(rename = "DiskMB", omit_empty)]
+    pub disk_mb: u64,
+    /// The part of it that is free.
+    #[json(rename = "DiskFreeMB", omit_empty)]
+    pub disk_free_mb: u64,
 }
 
 /// The requests of the last minute to a service or one of its routes, at all ingress proxies.
@@ -52,6 +58,8 @@ pub struct NodeUsageReport {
     pub allocations: Vec<MeasuredAlloc>,
     /// The requests of the last minute; a route may be listed several times.
     pub routes: Vec<RouteRequests>,
+    /// Size and free room of the disk that has its allocations, in bytes.
+    pub disk: Option<(u64, u64)>,
 }
 
 /// What the running tasks of an allocation use.

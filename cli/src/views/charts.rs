@@ -129,6 +129,7 @@ mod tests {
         let curve = vec![None, Some(0.0), Some(1.0), None, Some(70.0), Some(35.0)];
         let curves = Curves { cpu: curve.clone(), memory_mb: curve.clone(), restarts: curve, ..Curves::default() };
         let stats = Stats {
+            disk_mb: Vec::new(),
             start: Timestamp(Nanos::from_secs(3000).0).into(),
             step_seconds: 30,
             total: curves.clone(),

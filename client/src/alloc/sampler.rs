@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_driver::{Driver, ExitStatus, TaskId, TaskStats};
+use orch_host::disk::DiskRoom;
 use orch_model::job::Task;
 use orch_model::load::REPORT_INTERVAL;
 use orch_model::timeline::{Activity, GroupId, Resolution};
@@ -179,7 +180,8 @@ async fn record_rounds(context: &Context, registry: &Registry) {
         }
 
         let seconds = u16::try_from(seconds).unwrap_or(u16::MAX);
-        let round = Round { slot, seconds, machine, groups: groups.into_iter().collect() };
+        let disk_kib = DiskRoom::of(&context.config.alloc_dir).map(|room| (room.size - room.free) >> 10);
+        let round = Round { slot, seconds, machine, disk_kib, groups: groups.into_iter().collect() };
         // A round that is dated too early would take the later ones for wrong.
         if clock.skew().is_some_and(|skew| skew < Nanos(-Resolution::Coarse.start_of(1).0)) {
             continue;

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use orch_api::usage::{MeasuredAlloc, NodeUsageReport, RouteRequests, TRAFFIC_SECONDS};
 use orch_api::{AllocResourceUsage, HostStats};
+use orch_host::disk::DiskRoom;
 use orch_model::sizing::JobHistory;
 use orch_model::timeline::{NodeTimeline, TimelineQuery};
 use orch_model::{AllocId, JobKey};
@@ -39,7 +40,9 @@ impl UsageReports for Handle {
     }
 
     async fn usage(&self) -> NodeUsageReport {
-        self.usage.report().await
+        let dir = self.context.config.alloc_dir.clone();
+        let room = tokio::task::spawn_blocking(move || DiskRoom::of(&dir)).await.ok().flatten();
+        NodeUsageReport { disk: room.map(|room| (room.size, room.free)), ..self.usage.report().await }
     }
 
     fn usage_history(&self, job: &JobKey) -> Option<JobHistory> {
@@ -77,7 +80,7 @@ impl UsageReporter {
         tokio::time::sleep_until(previous + MIN_INTERVAL).await;
         let allocations = self.measure_all().await;
         *measured = Some(Instant::now());
-        NodeUsageReport { allocations, routes: self.traffic.lock().list(Instant::now()) }
+        NodeUsageReport { allocations, routes: self.traffic.lock().list(Instant::now()), disk: None }
     }
 
     async fn measure_all(&self) -> Vec<MeasuredAlloc> {

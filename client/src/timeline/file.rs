@@ -28,6 +28,7 @@ enum Record<'a> {
     Machine(Cow<'a, Series>),
     Group(Cow<'a, GroupId>, Cow<'a, Series>),
     Round(Cow<'a, Round>),
+    Disk(Cow<'a, Series>),
 }
 
 #[derive(Debug)]
@@ -49,6 +50,7 @@ impl TimelineFile {
         while file.fill_buf().is_ok_and(|rest| !rest.is_empty()) {
             match read_record(&mut file) {
                 Some(Record::Machine(series)) => store.machine = series.into_owned(),
+                Some(Record::Disk(series)) => store.disk = series.into_owned(),
                 Some(Record::Group(id, series)) => drop(store.groups.insert(id.into_owned(), series.into_owned())),
                 Some(Record::Round(round)) => store.apply(&round),
                 None => {
@@ -79,6 +81,7 @@ impl TimelineFile {
             for (id, series) in &store.groups {
                 size += write_record(&Record::Group(Cow::Borrowed(id), Cow::Borrowed(series)), &mut file)?;
             }
+            size += write_record(&Record::Disk(Cow::Borrowed(&store.disk)), &mut file)?;
             file.flush()
         };
         files::replace_with(&self.path, &mut write, Mode::OwnerOnly, Durability::Synced)?;

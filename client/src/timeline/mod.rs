@@ -79,7 +79,7 @@ mod tests {
     fn round(slot: u32, groups: impl IntoIterator<Item = GroupId>) -> Round {
         let activity = Activity { kib: 1024, ..Activity::default() };
         let groups = groups.into_iter().map(|group| (group, activity.clone())).collect();
-        Round { slot, seconds: 30, machine: activity, groups }
+        Round { slot, seconds: 30, machine: activity, disk_kib: Some(7), groups }
     }
 
     fn slots(timeline: &Timeline, group: GroupId) -> Vec<u32> {

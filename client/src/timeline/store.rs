@@ -15,18 +15,25 @@ pub(crate) struct Round {
     /// Less than the slot if the agent has started within it.
     pub(crate) seconds: u16,
     pub(crate) machine: Activity,
+    /// The used part of the disk that has the allocations.
+    #[serde(default)]
+    pub(crate) disk_kib: Option<u64>,
     pub(crate) groups: Vec<(GroupId, Activity)>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Store {
     pub(super) machine: Series,
+    pub(super) disk: Series,
     pub(super) groups: BTreeMap<GroupId, Series>,
 }
 
 impl Store {
-    pub(super) fn apply(&mut self, Round { slot, seconds, machine, groups }: &Round) {
+    pub(super) fn apply(&mut self, Round { slot, seconds, machine, disk_kib, groups }: &Round) {
         self.machine.add(*slot, *seconds, machine);
+        if let Some(kib) = *disk_kib {
+            self.disk.add(*slot, *seconds, &Activity { kib, ..Activity::default() });
+        }
         let (known, new): (Vec<_>, Vec<_>) = groups.iter().partition(|(id, _)| self.groups.contains_key(id));
         for (id, activity) in known {
             self.groups.get_mut(id).into_iter().for_each(|series| series.add(*slot, *seconds, activity));
@@ -71,6 +78,7 @@ impl Store {
             .collect();
         // Servers ask many nodes that have never seen the job.
         let is_of_use = query.groups.is_none() || !groups.is_empty();
-        NodeTimeline { machine: if is_of_use { slots(&self.machine) } else { Vec::new() }, groups }
+        let disk = if query.groups.is_none() { slots(&self.disk) } else { Vec::new() };
+        NodeTimeline { machine: if is_of_use { slots(&self.machine) } else { Vec::new() }, disk, groups }
     }
 }

@@ -126,6 +126,8 @@ pub struct TimelineQuery {
 pub struct NodeTimeline {
     /// The whole machine. A missing slot is a time in which the agent did not run.
     pub machine: Vec<Slot>,
+    /// The used part of its disk, in `kib_seconds`. Only for a query about the machine.
+    pub disk: Vec<Slot>,
     pub groups: Vec<GroupTimeline>,
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct Survey {
     /// Children count towards their parent, too.
     pub(crate) jobs: BTreeMap<JobKey, Used>,
     pub(crate) nodes: BTreeMap<NodeId, BTreeMap<Namespace, Used>>,
+    /// Size and free room in bytes.
+    pub(crate) disks: HashMap<NodeId, (u64, u64)>,
     /// By namespace, service and route.
     pub(crate) traffic: Vec<TrafficRow>,
 }
@@ -43,6 +45,7 @@ impl NodeSurvey for Survey {
         let nodes = ready_nodes(state).map(|node| node.id).collect();
         ask_nodes(control, nodes, NODE_PATH, |node, report: NodeUsageReport| {
             survey.add(state, node, report.allocations);
+            survey.disks.extend(report.disk.map(|disk| (node, disk)));
             report.routes.into_iter().for_each(|requests| traffic.add(requests));
         })
         .await;

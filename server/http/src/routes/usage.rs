@@ -75,14 +75,15 @@ fn by_node(_: &Call, read: &Read, survey: &Survey) -> Result<Vec<UsageRow>, Erro
     let rows = survey.nodes.iter().map(|(id, namespaces)| {
         let mut sum = Used::default();
         namespaces.iter().filter(|(namespace, _)| read.visible.includes(namespace)).for_each(|(_, used)| sum += *used);
-        row(id.to_string(), None, sum)
+        let (size, free) = survey.disks.get(id).copied().unwrap_or_default();
+        UsageRow { disk_mb: size >> 20, disk_free_mb: free >> 20, ..row(id.to_string(), None, sum) }
     });
     Ok(rows.collect())
 }
 
 fn row(id: String, namespace: Option<&Namespace>, used: Used) -> UsageRow {
     let namespace = namespace.map(Namespace::to_string).unwrap_or_default();
-    UsageRow { id, namespace, cpu: used.mhz, memory_mb: used.bytes.div_ceil(1 << 20) }
+    UsageRow { id, namespace, cpu: used.mhz, memory_mb: used.bytes.div_ceil(1 << 20), ..UsageRow::default() }
 }
 
 async fn traffic(call: Call) -> Result<Response, Error> {

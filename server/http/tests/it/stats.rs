@@ -18,7 +18,7 @@ pub fn timeline_of(query: &TimelineQuery) -> NodeTimeline {
         (query.first_slot..query.first_slot + query.resolution.slots()).map(slot).collect()
     };
     let group = GroupTimeline { name: "web".into(), slots: slots(10), versions: Vec::new() };
-    NodeTimeline { machine: slots(100), groups: query.groups.iter().map(|_| group.clone()).collect() }
+    NodeTimeline { machine: slots(100), disk: slots(900), groups: query.groups.iter().map(|_| group.clone()).collect() }
 }
 
 fn missing(stats: &Value) -> Value {

@@ -24,7 +24,11 @@ pub fn report_of(node: &FakeNode) -> NodeUsageReport {
         errors: 6,
         durations: vec![(1000 * number, 60)],
     };
-    NodeUsageReport { allocations: [own].into_iter().chain(foreign).collect(), routes: vec![requests] }
+    NodeUsageReport {
+        allocations: [own].into_iter().chain(foreign).collect(),
+        routes: vec![requests],
+        disk: Some((100 << 20, 40 << 20)),
+    }
 }
 
 #[tokio::test]

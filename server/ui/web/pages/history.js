@@ -41,11 +41,11 @@ const Missing = ({ nodes }) => (
  * @typedef {object} Shown
  * @property {boolean} [requests] Whether their charts are shown without any request; `false` hides them always.
  * @property {boolean} [usage] `false` hides CPU, memory and restarts.
- * @property {{cpu?: number, memory?: number, name: string}} [limits] In MHz and MiB.
+ * @property {{cpu?: number, memory?: number, disk?: number, name: string}} [limits] In MHz and MiB.
  */
 
 /** @param {Shown & {stats: Stats}} props */
-function Charts({ stats: { Start, StepSeconds, Total, Changes }, requests, usage = true, limits }) {
+function Charts({ stats: { Start, StepSeconds, Total, DiskMB, Changes }, requests, usage = true, limits }) {
   // A young job gets the whole width. The newest slot may still be measured.
   const first = Math.max(
     Total.CPU.findIndex((it) => it !== null),
@@ -105,6 +105,16 @@ function Charts({ stats: { Start, StepSeconds, Total, Changes }, requests, usage
           />
         </>
       )}
+      {!!DiskMB?.length && (
+        <Chart
+          title="Disk"
+          format={mebibytes}
+          unit={1024}
+          limit={limits?.disk}
+          limitName={limits?.name}
+          {...drawn({ values: DiskMB })}
+        />
+      )}
       {usage && restarts > 0 && (
         <Chart
           title="Restarts"
@@ -136,6 +146,7 @@ export default function History({ title, route, params, tools, isOptional, ...sh
       }
     >
       {!data && error && <Failure error={error} what="the charts" />}
+      {!data && !error && <p class="card charts-loading loading muted">Loading the charts…</p>}
       {!!data?.Missing.length && <Missing nodes={data.Missing} />}
       {data && <Charts stats={data} {...shown} />}
     </Section>

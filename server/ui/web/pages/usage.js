@@ -1,6 +1,7 @@
-// CPU and memory that nodes, jobs and allocations use now.
+// The CPU, memory and disk that nodes, jobs and allocations use now.
 import { mebibytes, megahertz } from "../core/format.js";
 import { useRead } from "../core/read.js";
+import { DiskBar, none } from "../parts/cells.js";
 
 /** @import {UsageRow} from "../core/api_types.js" */
 
@@ -41,3 +42,10 @@ export const usageColumns = (usageOf, { canSort, kind = "minor", suffix = "" }) 
       return used === undefined ? <span class="muted">–</span> : (field === "CPU" ? megahertz : mebibytes)(used);
     },
   }));
+
+/** @param {UsageRow | undefined} row The used part of a node's disk, from 0 to 1; -1 if it is not known. */
+export const diskShare = (row) => (row?.DiskMB ? 1 - (row.DiskFreeMB ?? 0) / row.DiskMB : -1);
+
+/** @param {UsageRow | undefined} row Of a node. */
+export const diskBar = (row) =>
+  row?.DiskMB ? <DiskBar size={row.DiskMB * 2 ** 20} free={(row.DiskFreeMB ?? 0) * 2 ** 20} /> : none;

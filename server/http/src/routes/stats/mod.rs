@@ -30,6 +30,8 @@ use crate::route::{Access, Level, Param, Route, text};
 
 const NODE_PATH: &str = "/v1/client/timeline";
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The slots that the restart of an agent leaves empty. The curve shows the gap, and needs no note.
+const RESTART_GAP: Nanos = Nanos::from_secs(60);
 
 /// Nodes that one request asks.
 const MAX_NODES: usize = 500;
@@ -187,6 +189,7 @@ async fn collect(
         let Some((node, timeline)) = answer else { continue };
         reasons.remove(&node);
         let gap = if query.groups.is_some() { sums.add_groups(&timeline) } else { sums.add_machine(&timeline) };
+        let gap = gap.filter(|gap| *gap > RESTART_GAP);
         reasons.extend(gap.map(|gap| (node, format!("was not measured for {gap}, because its agent did not run"))));
     }
     let mut missing: Vec<_> = nodes

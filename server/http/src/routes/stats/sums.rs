@@ -86,6 +86,7 @@ pub(super) struct Sums {
     window: Window,
     first_counted: u32,
     total: Points,
+    disk: Points,
     groups: BTreeMap<String, GroupSums>,
     /// The newest slot that all nodes have ended. A node measures its tasks for some seconds after the end of a slot.
     last_complete: u32,
@@ -97,6 +98,7 @@ impl Sums {
             window,
             first_counted: window.first,
             total: Points::new(),
+            disk: Points::new(),
             groups: BTreeMap::new(),
             last_complete: window.last,
         }
@@ -109,6 +111,7 @@ impl Sums {
     /// Returns the time for which the node's agent did not run, if there is any.
     pub(super) fn add_machine(&mut self, timeline: &NodeTimeline) -> Option<Nanos> {
         timeline.machine.iter().for_each(|slot| self.total.entry(slot.number).or_default().add(slot, slot.seconds));
+        timeline.disk.iter().for_each(|slot| self.disk.entry(slot.number).or_default().add(slot, slot.seconds));
         self.gap(&timeline.machine, timeline.machine.first()?.number)
     }
 
@@ -162,6 +165,7 @@ impl Sums {
             start: self.window.start().into(),
             step_seconds: self.window.resolution.seconds(),
             total: self.curves(&self.total),
+            disk_mb: if self.disk.is_empty() { Vec::new() } else { self.curves(&self.disk).memory_mb },
             groups: groups.collect(),
             ..Stats::default()
         }
@@ -215,7 +219,7 @@ mod tests {
         let slot = |number: &u32| Slot { number: *number, seconds: 30, kib_seconds: 30 * 10_240, ..Slot::default() };
         let group =
             GroupTimeline { name: "web".into(), slots: with_group.iter().map(slot).collect(), versions: Vec::new() };
-        NodeTimeline { machine: measured.iter().map(slot).collect(), groups: vec![group] }
+        NodeTimeline { machine: measured.iter().map(slot).collect(), disk: Vec::new(), groups: vec![group] }
     }
 
     fn memory_and_gaps(nodes: &[NodeTimeline]) -> (Vec<Option<f64>>, Vec<Option<Nanos>>) {
@@ -251,7 +255,7 @@ mod tests {
             Sums::new(Window::parse("2h", Resolution::Medium.start_of(500).plus(Nanos::from_secs(70))).unwrap());
         let slot = Slot { number: 500, seconds: 60, requests: 120, ..Slot::default() };
         let group = GroupTimeline { slots: vec![slot], ..GroupTimeline::default() };
-        sums.add_groups(&NodeTimeline { machine: vec![slot], groups: vec![group] });
+        sums.add_groups(&NodeTimeline { machine: vec![slot], disk: Vec::new(), groups: vec![group] });
         let requests = sums.into_stats().total.requests;
         assert_eq!((requests.len(), requests[11]), (12, Some(2.0)));
     }

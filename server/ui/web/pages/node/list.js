@@ -7,7 +7,7 @@ import { Action, Empty, Failure, loaded, Page, State } from "../../parts/basics.
 import { byId } from "../../parts/cells.js";
 import { FilterLine, Table } from "../../parts/list.js";
 import { isSearched, pageOf } from "../../parts/local_list.js";
-import { usageColumns, useUsage } from "../usage.js";
+import { diskBar, diskShare, usageColumns, useUsage } from "../usage.js";
 import { addNode, cancelDrain, drain, setEligibility } from "./actions.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
@@ -24,6 +24,7 @@ const RANKS = {
   memory: (_, used) => -(used?.MemoryMB ?? -1),
   reservedCpu: (node) => -node.ReservedCPU / (node.CPU || 1),
   reservedMemory: (node) => -node.ReservedMemoryMB / (node.MemoryMB || 1),
+  disk: (_, used) => -diskShare(used),
   allocations: (node) => -node.Allocations,
 };
 
@@ -112,6 +113,7 @@ function NodeTable({ nodes }) {
     { title: "CPU reserved", sort: "reservedCpu", cell: (it) => reservedCpu(it, usageOf(it)) },
     usedMemory,
     { title: "Memory reserved", sort: "reservedMemory", cell: (it) => reservedMemory(it, usageOf(it)) },
+    { title: "Disk", sort: "disk", cell: (it) => diskBar(usageOf(it)) },
     { title: "Place", kind: "minor", cell: datacenterAndPool },
     { title: "Drivers", kind: "minor rest", cell: (it) => drivers(stubs.data?.find((stub) => stub.ID === it.ID)) },
     { title: "Version", kind: "minor", cell: (it) => it.Version },

@@ -1,5 +1,5 @@
 // The first page: problems that need an operator, the applications, totals, and the map of the nodes.
-import { jobLink, link, logsLink, namespace } from "../../core/address.js";
+import { jobLink, link, logsLink, namespace, nodeLink } from "../../core/address.js";
 import { count, mebibytes, megahertz, number } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { Action, Bar, Command, loaded, Notice, Page, Section, Sentence, State } from "../../parts/basics.js";
@@ -8,7 +8,7 @@ import { FirstApplications } from "../apps/list.js";
 import { useServerHealth } from "../cluster/server_health.js";
 import { NoJobs } from "../jobs.js";
 import { RouteState, Url } from "../services/address.js";
-import { useUsage } from "../usage.js";
+import { diskBar, diskShare, useUsage } from "../usage.js";
 import { LastChanges } from "./changes.js";
 import { ClusterMap } from "./map.js";
 
@@ -167,6 +167,28 @@ function Reserved({ title, reserved, used, total, format }) {
   );
 }
 
+/** @param {{nodes: NodeOverview[], usageOf: import("../usage.js").UsageOf}} props A sum would hide one full disk among empty ones. */
+function FullestDisk({ nodes, usageOf }) {
+  const shareOf = (/** @type {NodeOverview} */ node) => diskShare(usageOf(node));
+  const fullest = nodes.reduce((most, node) => (shareOf(node) > shareOf(most) ? node : most), nodes[0]);
+  const isKnown = fullest && shareOf(fullest) >= 0;
+  const figure = isKnown ? (
+    <>
+      {Math.round(100 * shareOf(fullest))} %{" "}
+      <small>
+        <a href={nodeLink(fullest.ID)}>{fullest.Name}</a>
+      </small>
+    </>
+  ) : (
+    "–"
+  );
+  return (
+    <Figure title={nodes.length > 1 ? "Fullest disk" : "Disk used"} figure={figure}>
+      {isKnown && diskBar(usageOf(fullest))}
+    </Figure>
+  );
+}
+
 /** @param {{overview: Overview, usageOf: import("../usage.js").UsageOf}} props */
 function Figures({ overview: { Jobs, Nodes, Allocations }, usageOf }) {
   const jobs = Object.entries(Jobs ?? {}).filter(([, amount]) => amount > 0);
@@ -203,6 +225,7 @@ function Figures({ overview: { Jobs, Nodes, Allocations }, usageOf }) {
             total={sum((it) => it.MemoryMB)}
             format={mebibytes}
           />
+          <FullestDisk nodes={ready} usageOf={usageOf} />
         </>
       )}
     </dl>
