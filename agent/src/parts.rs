@@ -474,18 +474,36 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
     }
 }
 
+/// The name of the variables of a request in errors.
+const VARIABLES_FILE: &str = "variables";
+
 /// Parses a job file for `POST /v1/jobs/parse`.
-fn parse_job(request: &orch_api::job::JobParseRequest) -> Result<orch_model::Job, String> {
+fn parse_job(request: &orch_api::job::JobParseRequest) -> Result<orch_model::Job, orch_http::ParseFailure> {
     let files = if request.variables.trim().is_empty() {
         Vec::new()
     } else {
-        vec![Source::new("variables", request.variables.clone())]
+        vec![Source::new(VARIABLES_FILE, request.variables.clone())]
     };
     let flags = request.variable_flags.clone().into_iter().collect();
     let variables = Variables { files, flags, ..Variables::default() };
     let options = ParseOptions { variables, ..ParseOptions::default() };
     match orch_jobspec::parse(Source::new("input.hcl", request.job_hcl.clone()), &options) {
         Ok(parsed) => Ok(parsed.job),
-        Err(diagnostics) => Err(diagnostics.to_string()),
+        Err(diagnostics) => {
+            let message = diagnostics.to_string();
+            let errors = diagnostics.into_vec().into_iter().filter(|it| it.severity == orch_jobspec::Severity::Error);
+            Err(orch_http::ParseFailure { message, errors: errors.map(text_error).collect() })
+        }
+    }
+}
+
+fn text_error(error: orch_jobspec::Diagnostic) -> orch_api::job::JobTextError {
+    let sentences: Vec<_> = [error.message].into_iter().chain(error.help).chain(error.notes).collect();
+    orch_api::job::JobTextError {
+        is_in_variables: error.file == VARIABLES_FILE,
+        line: error.line as u64,
+        column: error.column as u64,
+        length: error.length as u64,
+        text: sentences.join("; "),
     }
 }

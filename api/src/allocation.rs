@@ -51,6 +51,9 @@ pub struct Allocation {
     pub desired_status: DesiredStatus,
     /// Reason for the desired status.
     pub desired_description: String,
+    /// The same in plain words.
+    #[json(omit_empty)]
+    pub stop_text: String,
     /// Requested transitions.
     pub desired_transition: DesiredTransition,
     /// Status on its node.
@@ -143,6 +146,9 @@ pub struct AllocListStub {
     pub desired_status: DesiredStatus,
     /// Reason for the desired status.
     pub desired_description: String,
+    /// The same in plain words.
+    #[json(omit_empty)]
+    pub stop_text: String,
     /// Status on its node.
     pub client_status: ClientStatus,
     /// Description of the status.

@@ -114,6 +114,7 @@ impl Allocation {
             metrics: Some(AllocMetric::of_placement(alloc, eval)),
             desired_status: *desired,
             desired_description: desired_description(alloc),
+            stop_text: alloc.stop_reason.map_or("", StopReason::in_plain_words).to_owned(),
             desired_transition: DesiredTransition::of(alloc),
             client_status: *client_status,
             client_description: alloc.client_description().to_owned(),
@@ -167,6 +168,7 @@ impl AllocListStub {
             allocated_resources: parts.resources.then(|| AllocatedResources::of(alloc)),
             desired_status: alloc.desired,
             desired_description: desired_description(alloc),
+            stop_text: alloc.stop_reason.map_or("", StopReason::in_plain_words).to_owned(),
             client_status: alloc.client_status,
             client_description: alloc.client_description().to_owned(),
             max_run_deadline: alloc.run_deadline().map(Time),
@@ -289,6 +291,9 @@ impl TaskEvent {
         shown.fill(&event.kind);
         if let Some(code) = event.code() {
             shown.detail("code", code.as_str());
+        }
+        if let Some(wait) = event.diagnosis.as_ref().filter(|diagnosis| diagnosis.code.is_wait()) {
+            shown.detail("waits_for", &wait.subject);
         }
         shown
     }

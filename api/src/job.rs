@@ -213,6 +213,21 @@ pub struct JobParseRequest {
     pub canonicalize: bool,
 }
 
+/// An error at a place in the text of a job or of its variables.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+pub struct JobTextError {
+    /// Whether it is in the variables.
+    pub is_in_variables: bool,
+    /// Line, from 1.
+    pub line: u64,
+    /// Column in characters, from 1.
+    pub column: u64,
+    /// Number of characters.
+    pub length: u64,
+    /// The error, with any advice.
+    pub text: String,
+}
+
 /// Request to plan a job.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct JobPlanRequest {

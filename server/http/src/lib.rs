@@ -48,7 +48,7 @@ pub use access::hash_of as hash_of_token;
 pub use agent::audit_trail::{AuditFilter, AuditStage, AuditTrail};
 pub use agent::diagnostics::{Diagnostics, PastLog, PastLogReader};
 pub use agent::monitor::{AgentLog, LogMonitor, MonitorOptions};
-pub use agent::{AclSettings, Agent, AgentInfo, ParseJob, RenderMetrics, SearchSettings};
+pub use agent::{AclSettings, Agent, AgentInfo, ParseFailure, ParseJob, RenderMetrics, SearchSettings};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use forward::region_rollout::OfferedRollout;
 pub use list::filter::Filter;

@@ -158,6 +158,21 @@ impl StopReason {
             Self::Preempted => "alloc was preempted by a job with a higher priority",
         }
     }
+
+    /// The text of `StopText` in the API.
+    pub const fn in_plain_words(self) -> &'static str {
+        match self {
+            Self::NotNeeded => "The job was changed or stopped",
+            Self::Updated => "Replaced by a new version",
+            Self::Migrating => "Moved to another node",
+            Self::Lost => "Lost, because its node is down",
+            Self::Rescheduled => "Replaced after it failed",
+            Self::StoppedByUser => "Stopped by a user",
+            Self::NodeTainted => "Its node is drained or down",
+            Self::Reconnected => "Its node has returned, and one copy is enough",
+            Self::Preempted => "A job with a higher priority needed its room",
+        }
+    }
 }
 
 #[cfg(test)]

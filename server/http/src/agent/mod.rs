@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
-use orch_api::job::JobParseRequest;
+use orch_api::job::{JobParseRequest, JobTextError};
 use orch_model::Job;
 use orch_model::identity::ConsulIdentities;
 use orch_node_api::AccessMode;
@@ -26,7 +26,15 @@ use crate::protocol::cross_site::AllowedHosts;
 use crate::ui::UiSettings;
 
 /// Parses an HCL job specification.
-pub type ParseJob = Arc<dyn Fn(&JobParseRequest) -> Result<Job, String> + Send + Sync>;
+pub type ParseJob = Arc<dyn Fn(&JobParseRequest) -> Result<Job, ParseFailure> + Send + Sync>;
+
+/// Why a text is no job.
+#[derive(Debug, Clone, Default)]
+pub struct ParseFailure {
+    /// All errors, as commands print them.
+    pub message: String,
+    pub errors: Vec<JobTextError>,
+}
 
 /// Renders all metrics of the process in the text format of Prometheus.
 pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;

@@ -6,6 +6,7 @@ use orch_api::job::JobParseRequest;
 use orch_model::Job;
 
 use super::Shared;
+use crate::agent::ParseFailure;
 use crate::error::Error;
 use crate::limits;
 
@@ -24,8 +25,16 @@ pub(crate) fn check_size(texts: &[&str]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Parses a job on a thread of its own, so that other requests do not wait for it.
 pub(crate) async fn parse_job(shared: &Shared, request: JobParseRequest) -> Result<Job, Error> {
+    let parsed = try_to_parse_job(shared, request).await?;
+    parsed.map_err(|failure| Error::invalid(format!("Failed to parse job: {}", failure.message)))
+}
+
+/// Parses a job on a thread of its own, so that other requests do not wait for it.
+pub(crate) async fn try_to_parse_job(
+    shared: &Shared,
+    request: JobParseRequest,
+) -> Result<Result<Job, ParseFailure>, Error> {
     let texts = [&request.job_hcl, &request.variables].into_iter().chain(request.variable_flags.values());
     check_size(&texts.map(String::as_str).collect::<Vec<_>>())?;
     let permit =
@@ -36,8 +45,7 @@ pub(crate) async fn parse_job(shared: &Shared, request: JobParseRequest) -> Resu
         let _permit = permit;
         parse(&request)
     });
-    let parsed = parsed.await.map_err(|error| Error::internal(format!("cannot parse the job: {error}")))?;
-    parsed.map_err(|message| Error::invalid(format!("Failed to parse job: {message}")))
+    parsed.await.map_err(|error| Error::internal(format!("cannot parse the job: {error}")))
 }
 
 #[cfg(test)]

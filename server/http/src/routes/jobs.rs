@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use orch_api::job::{
-    JobChildrenSummary, JobListStub, JobParseRequest, JobRegisterRequest, JobRegisterResponse, JobValidateRequest,
-    JobValidateResponse, TaskGroupSummary,
+    JobChildrenSummary, JobListStub, JobParseRequest, JobRegisterRequest, JobRegisterResponse, JobTextError,
+    JobValidateRequest, JobValidateResponse, TaskGroupSummary,
 };
 use orch_api::{JobSubmission, JobSummary};
 use orch_model::admission;
@@ -42,9 +42,20 @@ pub(crate) fn routes() -> Vec<Route> {
             .takes::<JobRegisterRequest>()
             .answers::<JobRegisterResponse>(),
         Route::put("/v1/jobs/parse", PARSE, "Convert an HCL specification to JSON", parse)
+            .changes_nothing()
             .takes::<JobParseRequest>()
             .answers::<Job>(),
+        Route::put(
+            "/v1/orch/job-text-errors",
+            PARSE,
+            "List the errors of an HCL specification with their places",
+            errors,
+        )
+        .changes_nothing()
+        .takes::<JobParseRequest>()
+        .answers::<Vec<JobTextError>>(),
         Route::put("/v1/validate/job", Access::Body(&[Capability::ReadJob]), "Validate a job", validate)
+            .changes_nothing()
             .at_home(Home::OfJob)
             .takes::<JobValidateRequest>()
             .answers::<JobValidateResponse>(),
@@ -164,6 +175,7 @@ pub(crate) async fn register_one(call: Call, id: String) -> Result<Response, Err
 async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error> {
     let mut request: JobRegisterRequest = call.json().await?;
     let mut job = given(&call, request.job.take(), id.as_deref())?;
+    call.note_subject(job.id.as_str());
     // Other regions get the job as it was sent, before admission fills in this region's values.
     let for_regions =
         job.multiregion.is_some().then(|| JobRegisterRequest { job: Some(Arc::new(job.clone())), ..request.clone() });
@@ -266,6 +278,12 @@ async fn parse(mut call: Call) -> Result<Response, Error> {
         admission::remove_derived(&mut job);
     }
     call.answer_as::<Job>(&crate::routes::parsed_job::render(&job, canonicalize)?)
+}
+
+async fn errors(mut call: Call) -> Result<Response, Error> {
+    let request: JobParseRequest = call.json().await?;
+    let failure = crate::call::hcl::try_to_parse_job(&call, request).await?.err();
+    call.answer(&failure.unwrap_or_default().errors)
 }
 
 async fn validate(mut call: Call) -> Result<Response, Error> {

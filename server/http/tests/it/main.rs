@@ -132,7 +132,7 @@ fn agent(control: Option<Arc<Servers>>, local: Option<Arc<FakeNode>>, metrics: O
         audit: None,
         parse_job: Arc::new(|request| match request.job_hcl.as_str() {
             "job \"web\" {}" => Ok(Job { id: "web".into(), ..Job::default() }),
-            _ => Err("1:1: expected a job block".into()),
+            _ => Err(orch_http::ParseFailure { message: "1:1: expected a job block".into(), errors: Vec::new() }),
         }),
     }
 }

@@ -2,7 +2,7 @@
 import { duration, millis } from "../../core/format.js";
 import { now, Section, State, Time } from "../../parts/basics.js";
 import { Table } from "../../parts/list.js";
-import { hasEnded, inPlainWords, isFailure } from "./state.js";
+import { eventMessage, hasEnded, isFailure } from "./state.js";
 
 /** @import {Allocation, TaskEvent} from "../../core/api_types.js" */
 /** @import {Column} from "../../parts/list.js" */
@@ -87,7 +87,11 @@ export function Events({ alloc, tasks }) {
     { title: "Age", kind: "minor muted", cell: (row) => <Time at={row.Time} /> },
     tasks.length > 1 && { title: "Task", cell: (row) => row.task },
     { title: "Event", cell: (row) => (row.failed ? <State of={row.Type} tone="bad" /> : row.Type) },
-    { title: "Message", kind: "wide wrap", cell: (row) => inPlainWords(row.DisplayMessage) },
+    {
+      title: "Message",
+      kind: "wide wrap",
+      cell: (row) => (row.Details?.waits_for ? eventMessage(row) : row.DisplayMessage),
+    },
   ];
   return (
     rows.length > 0 && (

@@ -3,7 +3,7 @@ import { path } from "../../core/api.js";
 import { useRead } from "../../core/read.js";
 import { Copy, Section, State, Time, toneOf } from "../../parts/basics.js";
 import { Table } from "../../parts/list.js";
-import { groupOf, hasEnded, inPlainWords } from "./state.js";
+import { groupOf, hasEnded } from "./state.js";
 
 /** @import {AllocatedPortMapping, Allocation, CheckResult} from "../../core/api_types.js" */
 /** @import {Column} from "../../parts/list.js" */
@@ -53,16 +53,16 @@ const CHECK_COLUMNS = [
   { title: "Service", cell: (check) => check.Service },
   { title: "State", cell: (check) => <State of={CHECK_STATES[check.Status]} tone={toneOf(check.Status)} /> },
   {
-    title: "Output",
+    title: "Answer",
     kind: "wide wrap",
-    cell: ({ StatusCode, Output }) => (
+    cell: ({ Status, StatusCode, Output }) => (
       <>
         {!!StatusCode && (
           <>
             <span class="tag">{StatusCode}</span>{" "}
           </>
         )}
-        <code class="check-output">{inPlainWords(Output ?? "")}</code>
+        {Status === "failure" && <code class="check-output">{Output}</code>}
       </>
     ),
   },

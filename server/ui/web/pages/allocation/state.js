@@ -63,31 +63,11 @@ export function failureOf(task) {
   return failures.findLast((event) => !/^(Not Restarting|Alloc Unhealthy)$/.test(event.Type)) ?? failures.at(-1);
 }
 
-/** @type {[RegExp, string][]} Texts that the API keeps for Nomad's clients, and what they mean. */
-const PLAIN_WORDS = [
-  [/^alloc not needed due to job update/, "The job was changed or stopped"],
-  [/^alloc is being updated due to job update/, "Replaced by a new version"],
-  [/^alloc is being migrated/, "Moved to another node"],
-  [/^alloc not needed as node is tainted/, "Its node is drained or down"],
-  [/^alloc not needed due to disconnected client reconnect/, "Its node has returned, and one copy is enough"],
-  [/^alloc was rescheduled because it failed/, "Replaced after it failed"],
-  [/^alloc (is|was) /, "It $1 "],
-  [/^nomad: (http|tcp) ok$/, "OK"],
-  [/^nomad: /, ""],
-  [/^Missing: /, "Waits for "],
-  [/nomad\.var\.block\((.*?)(@default)?\)/g, "variable $1"],
-  [/nomad\.service\((.*?)\)/g, "service $1"],
-  [/kv\.block\((.*?)\)/g, "key $1"],
-];
-
-/** @param {string} text */
-export const inPlainWords = (text) =>
-  PLAIN_WORDS.reduce((plain, [jargon, words]) => plain.replace(jargon, words), text);
-
 /** @param {TaskEvent} event */
 export function eventMessage({ Type, DisplayMessage, Details, ExitCode, Signal }) {
   if (Type === "Started") return "Started";
-  if (Type !== "Terminated") return inPlainWords(DisplayMessage || Type);
+  if (Details?.waits_for) return `Waits for ${Details.waits_for}`;
+  if (Type !== "Terminated") return DisplayMessage || Type;
   if (Details?.oom_killed === "true") return "OOM killed: it used all its memory";
   const message = Details?.exit_message && JSON.stringify(Details.exit_message);
   if (ExitCode === -1 && !Signal) return `Ended without an exit code${message ? `: ${message}` : ""}`;
@@ -102,7 +82,7 @@ export function statusMessage(alloc) {
   const failure = failures.find((it) => it.Type !== "Alloc Unhealthy") ?? failures[0];
   if (failure) return { text: eventMessage(failure), failed: true };
   const latest = tasks.flatMap((task) => task.Events ?? []).sort((a, b) => b.Time - a.Time)[0];
-  const stopReason = alloc.DesiredStatus !== "run" && inPlainWords(alloc.DesiredDescription ?? "");
+  const stopReason = alloc.DesiredStatus !== "run" && (alloc.StopText ?? alloc.DesiredDescription);
   return { text: stopReason || (latest && eventMessage(latest)) || alloc.ClientDescription || "Placed", failed: false };
 }
 

@@ -5,10 +5,7 @@ import * as cm from "../../lib/editor.js";
 
 /** @import {StreamParser} from "@codemirror/language" */
 
-/**
- * An error of the job's parser. `line` is 0 if it has no position.
- * @typedef {{file: string, line: number, column: number, length: number, text: string}} ParseError
- */
+/** @import {JobTextError} from "../../core/api_types.js" */
 
 /** @type {StreamParser<{depth: number, end: string}>} `end` closes the present heredoc or comment. */
 const HCL = {
@@ -77,8 +74,8 @@ const EXTENSIONS = [
   }),
 ];
 
-/** @type {(doc: cm.EditorState["doc"], problem: ParseError) => import("@codemirror/lint").Diagnostic} */
-function diagnostic(doc, { line, column, length, text }) {
+/** @type {(doc: cm.EditorState["doc"], problem: JobTextError) => import("@codemirror/lint").Diagnostic} */
+function diagnostic(doc, { Line: line, Column: column, Length: length, Text: text }) {
   const found = doc.line(Math.min(line, doc.lines));
   // The parser counts characters, the editor UTF-16 units.
   const at = (/** @type {number} */ characters) =>
@@ -86,7 +83,7 @@ function diagnostic(doc, { line, column, length, text }) {
   return { from: at(column - 1), to: at(column - 1 + length), severity: "error", message: text };
 }
 
-/** @param {{label: string, text: string, problems?: ParseError[], onChange?: (text: string) => void}} props Read-only without `onChange`. */
+/** @param {{label: string, text: string, problems?: JobTextError[], onChange?: (text: string) => void}} props Read-only without `onChange`. */
 export function Editor({ label, text, problems = [], onChange }) {
   const host = useRef(/** @type {HTMLDivElement | null} */ (null));
   const view = useRef(/** @type {cm.EditorView | null} */ (null));
