@@ -34,6 +34,9 @@ pub struct DrainMove {
     pub outcome: DrainOutcome,
     /// Names of the nodes that would take them. The drain may choose others that are as good.
     pub nodes: Option<Vec<String>>,
+    /// Whether they would find another volume of the same name there, and leave their data behind.
+    #[json(omit_empty)]
+    pub leaves_data: bool,
     /// The effect, as a sentence without a full stop.
     pub text: String,
 }

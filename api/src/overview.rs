@@ -128,6 +128,8 @@ pub struct AllocTile {
     /// ID of its job.
     #[json(rename = "JobID")]
     pub job_id: String,
+    /// Name of its group.
+    pub group: String,
     /// Its namespace.
     pub namespace: String,
     /// Status on its node.

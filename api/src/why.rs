@@ -123,7 +123,7 @@ pub struct Cause {
     /// Path of a variable in the job's namespace that the task waits for.
     #[json(omit_empty)]
     pub missing_variable: String,
-    /// The limit in MiB at which the task was killed for lack of memory.
+    /// The limit in MiB at which the task was killed for lack of memory; 0 once the job has a higher one.
     #[json(rename = "MemoryLimitMB", omit_empty)]
     pub memory_limit_mb: u32,
 }

@@ -47,12 +47,23 @@ pub fn job_changes(state: &State, job: &Job, now: Timestamp) -> Vec<JobChange> {
             version: version.version,
             time: version.submit_time.into(),
             summary,
+            commit_subject: commit_subject(state, version).unwrap_or_default(),
             status: deployment.map(|deployment| deployment.status),
             failure: failed.map(|failed| failure(state, failed, Audience::Reader, now)).unwrap_or_default(),
         });
         previous = Some(version);
     }
     changes
+}
+
+fn commit_subject(state: &State, version: &Job) -> Option<String> {
+    // The readers of a job need not be those of a source in another namespace.
+    let managed = state.ownership(&version.key()).filter(|managed| managed.app.namespace == version.namespace)?;
+    let applied = managed.applied.as_ref()?;
+    if applied.job.version != version.version || applied.commit.is_empty() {
+        return None;
+    }
+    state.revisions(&managed.app).rfind(|revision| revision.commit == applied.commit).map(|it| it.subject.clone())
 }
 
 /// Whether a deployment has failed by itself, and its job still runs the version that it was reverted to.

@@ -68,6 +68,7 @@ impl SameEffect<'_> {
             DrainDeadline::After(time) => format!("{} at the deadline, after {time}", word("it stops", "they stop")),
             DrainDeadline::Never => "the drain waits without a deadline".to_owned(),
         };
+        let left_volume = self.left_volume(drain);
         let (outcome, text) = match self.effects.first()? {
             DrainEffect::Moves { .. } => {
                 let evictions = if preempts { ", where less important allocations are evicted" } else { "" };
@@ -79,7 +80,10 @@ impl SameEffect<'_> {
                 let pause =
                     word(", and is down while its volume is copied", ", and are down while their volumes are copied");
                 let pause = if has_volume { pause } else { "" };
-                (DrainOutcome::Moves, format!("{} to {to}{evictions}{pause}", word("moves", "move")))
+                let other_data = left_volume.map_or_else(String::new, |name| {
+                    format!(", onto another volume {name:?} that does not have the data of this one")
+                });
+                (DrainOutcome::Moves, format!("{} to {to}{evictions}{pause}{other_data}", word("moves", "move")))
             }
             DrainEffect::NoRoom(explanation) => {
                 let cause = obstacle(state, self.first, &excluded_nodes(state, job, explanation));
@@ -109,8 +113,15 @@ impl SameEffect<'_> {
             count: number as u64,
             outcome,
             nodes: Some(nodes),
+            leaves_data: outcome == DrainOutcome::Moves && left_volume.is_some(),
             text: format!("{} {text}", count(number, "allocation")),
         })
+    }
+
+    /// The name of a volume of the allocations that stays on the node.
+    fn left_volume<'a>(&'a self, drain: &'a SimulatedDrain) -> Option<&'a str> {
+        // The volumes that move are on their new node in this state.
+        drain.state.volumes_of_alloc(self.first).next().map(|volume| volume.name.as_str())
     }
 
     /// The sorted names of the nodes that take the allocations, and whether others are evicted there.

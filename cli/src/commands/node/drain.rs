@@ -100,7 +100,7 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
 async fn preview(context: &Context, id: &str, spec: DrainSpec) -> CommandResult {
     let preview = retry::read(async || context.client.preview_drain(id, spec.clone()).await).await?;
     let mut table = Table::new(["Job ID", "Namespace", "Task Group", "Outcome", "Nodes", "Description"]);
-    for DrainMove { namespace, job_id, group, outcome, nodes, text, count: _ } in preview.moves {
+    for DrainMove { namespace, job_id, group, outcome, nodes, text, .. } in preview.moves {
         table.row([job_id, namespace, group, outcome.to_string(), node_names(&nodes.unwrap_or_default()), text]);
     }
     if !table.is_empty() {

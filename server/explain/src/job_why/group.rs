@@ -13,7 +13,7 @@ use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::Unplaced;
 use orch_model::job::{JobType, TaskGroup, TaskWindows};
-use orch_model::{Allocation, Deployment, Job, Timestamp};
+use orch_model::{Allocation, Deployment, Job, JobKey, Timestamp};
 use orch_state::State;
 
 use super::dependencies::Standing;
@@ -64,6 +64,14 @@ pub(super) struct ExplainedGroup {
 }
 
 impl Group<'_> {
+    /// Whether the job that a user has submitted now gives the task more memory than it was killed at.
+    fn has_raised_memory(&self, cause: &Cause) -> bool {
+        let submitted = self.state.job(&JobKey::new(&self.job.namespace, &self.job.submitted_id().into()));
+        let task = submitted.and_then(|job| job.group(&self.spec.name)?.task(&cause.task));
+        let is_oversubscribed = self.allocs.iter().any(|alloc| alloc.oversubscribed);
+        task.is_some_and(|task| task.memory_limit(is_oversubscribed) > cause.memory_limit_mb)
+    }
+
     pub(super) fn explain(self) -> ExplainedGroup {
         let failures = self.failures();
         let draining = self.draining();
@@ -74,7 +82,10 @@ impl Group<'_> {
         // A known fault says more than a gap.
         let gap = if known < JobHealth::Waiting { self.gap() } else { None };
         let health = gap.as_ref().map_or(known, |gap| self.health_with(gap));
-        let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
+        let mut cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
+        if let Some(cause) = cause.as_mut().filter(|cause| self.has_raised_memory(cause)) {
+            cause.memory_limit_mb = 0;
+        }
         let title = match (&gap, &cause) {
             (Some(gap), _) => gap.title.to_owned(),
             (None, Some(cause)) => cause.title.clone(),

@@ -221,6 +221,7 @@ fn tile(alloc: &Allocation) -> AllocTile {
     AllocTile {
         id: alloc.id.to_string(),
         job_id: alloc.job.id.to_string(),
+        group: alloc.group_name().to_owned(),
         namespace: alloc.job.namespace.to_string(),
         status: alloc.client_status,
         memory_mb: alloc.usage.memory.0,

@@ -3,11 +3,12 @@ import { useAnswer } from "../../core/answer.js";
 import { get, path, put, query } from "../../core/api.js";
 import { count } from "../../core/format.js";
 import { useState } from "../../lib/core.js";
-import { Command, loaded, Notice, State, Time } from "../../parts/basics.js";
+import { Command, loaded, Notice, Sentence, State, Time } from "../../parts/basics.js";
 import { namespaceTag } from "../../parts/cells.js";
 import { ask } from "../../parts/dialog.js";
 import { entered, Field } from "../../parts/form.js";
 import { Table } from "../../parts/list.js";
+import { noteOutcome } from "../../parts/outcome.js";
 
 /** @import {Body, DrainMove, NamedNode, Route} from "../../core/api_types.js" */
 /** @import {Column} from "../../parts/list.js" */
@@ -72,9 +73,15 @@ const MOVES = [
   { title: "Count", kind: "number", cell: (it) => it.Count },
   {
     title: "Outcome",
-    cell: (it) => (
-      <State of={isStuck(it) ? "cannot move" : it.Outcome.replaceAll("_", " ")} tone={OUTCOMES[it.Outcome] ?? "idle"} />
-    ),
+    cell: (it) =>
+      it.LeavesData ? (
+        <State of="leaves its data" tone="bad" />
+      ) : (
+        <State
+          of={isStuck(it) ? "cannot move" : it.Outcome.replaceAll("_", " ")}
+          tone={OUTCOMES[it.Outcome] ?? "idle"}
+        />
+      ),
   },
   { title: "Details", kind: "wide wrap", cell: (it) => it.Text },
 ];
@@ -85,8 +92,12 @@ function Preview({ node, body, all }) {
   return (
     <>
       {all.length > 1 && <h3>{node.Name}</h3>}
-      {loaded(read, "the preview", ({ Moves, Volumes }) => {
-        const volumes = Volumes?.map((text) => <p>{text}.</p>);
+      {loaded(read, "the preview", ({ Moves, Volumes, LeftBehind }) => {
+        const volumes = [...(Volumes ?? []), ...(LeftBehind ?? [])].map((text) => (
+          <p>
+            <Sentence text={text} />
+          </p>
+        ));
         if (!Moves?.length)
           return (
             <>
@@ -108,6 +119,9 @@ function Preview({ node, body, all }) {
               rowKey={JSON.stringify}
               rows={Moves.toSorted((a, b) => Number(isStuck(b)) - Number(isStuck(a)))}
             />
+            {Moves.some((it) => it.Outcome === "moves") && (
+              <p class="muted">The drain may choose other nodes that are as good.</p>
+            )}
             {volumes}
           </>
         );
@@ -152,14 +166,24 @@ function DrainForm({ nodes }) {
 }
 
 /** @param {NamedNode[]} nodes */
+const noteDrain = (nodes) =>
+  noteOutcome(async () => {
+    const draining = await get("/nodes", { filter: "Drain == true" });
+    const left = nodes.filter((node) => draining.some((it) => it.ID === node.ID));
+    return { text: left.length ? `Draining ${named(left)}` : `Drained ${named(nodes)}`, isSettled: !left.length };
+  });
+
+/** @param {NamedNode[]} nodes */
 export const drain = (nodes) =>
   ask({
     title: `Drain ${named(nodes)}?`,
     body: <DrainForm nodes={nodes} />,
     action: "Drain",
     danger: true,
-    run: (form) =>
-      putEach(nodes, drainRoute, drainBody(entered(form, "deadline"), form.has("keep"))).then(() => "Drain requested"),
+    run: async (form) => {
+      await putEach(nodes, drainRoute, drainBody(entered(form, "deadline"), form.has("keep")));
+      noteDrain(nodes);
+    },
   });
 
 /** @param {NamedNode} node */

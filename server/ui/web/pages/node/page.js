@@ -1,13 +1,14 @@
 // One node.
-import { link, nodeLink } from "../../core/address.js";
+import { jobLink, link, nodeLink } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { bytes, count, duration, mebibytes, megahertz, millis } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
-import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../../parts/basics.js";
+import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, Sentence, State, Time } from "../../parts/basics.js";
 import { DiskBar } from "../../parts/cells.js";
 import { Table } from "../../parts/list.js";
 import { Pairs } from "../../parts/local_list.js";
 import { AllocationList } from "../allocation/list.js";
+import { jobOf } from "../allocation/state.js";
 import { AgentLog } from "../cluster/agent_log.js";
 import History from "../history.js";
 import { useUsage } from "../usage.js";
@@ -16,12 +17,42 @@ import { Metadata } from "./metadata.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
+/** @import {JobKey} from "../../core/address.js" */
 /** @import {Link} from "../../parts/basics.js" */
 /** @import {ClientHostVolume, DriverInfo, Node, NodeEvent} from "../../core/api_types.js" */
 /** @import {Column} from "../../parts/list.js" */
 
+const MAX_EXPLAINED_JOBS = 10;
+
+/** @param {{job: JobKey}} props Why the job's allocations do not leave a draining node, if something keeps them. */
+function HeldJob({ job }) {
+  const params = { namespace: job.Namespace };
+  const { data } = useRead(path("/orch/job/{job_id}/why", job.ID), { params, watch: ["Allocation", "Evaluation"] });
+  const reason = data?.Groups?.find((group) => group.HoldsDrain)?.HoldsDrain;
+  if (!reason) return null;
+  return (
+    <p>
+      <a href={jobLink(job)}>{job.ID}</a>: <Sentence text={reason.Text} />
+    </p>
+  );
+}
+
+/** @param {{node: string}} props */
+function HeldJobs({ node }) {
+  const params = {
+    namespace: "*",
+    node_id: node,
+    filter: 'ClientStatus == "running"',
+    task_states: "false",
+    per_page: 200,
+  };
+  const { data = [] } = useRead("/allocations", { params, watch: ["Allocation"] });
+  const jobs = new Map(data.map((it) => [`${it.JobID}@${it.Namespace}`, jobOf(it)]));
+  return [...jobs].slice(0, MAX_EXPLAINED_JOBS).map(([key, job]) => <HeldJob key={key} job={job} />);
+}
+
 /** @param {{node: Node, left?: number}} props */
-function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, Events }, left }) {
+function Trouble({ node: { ID, Status, StatusDescription, DrainStrategy: draining, Events }, left }) {
   const deadline = millis(draining?.ForceDeadline) ? (
     <>
       What still runs is stopped <Time at={draining?.ForceDeadline} />.
@@ -42,6 +73,7 @@ function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, E
             The drain began <Time at={draining.StartedAt} />. {deadline}{" "}
             {draining.IgnoreSystemJobs && "System jobs stay."}
           </p>
+          <HeldJobs node={ID} />
         </Notice>
       )}
     </>
@@ -92,7 +124,12 @@ function Summary({ node }) {
         route={path("/orch/node/{node_id}/stats", node.ID)}
         requests={false}
         isOptional={node.Status !== "ready"}
-        limits={{ cpu: resources?.Cpu.CpuShares, memory: resources?.Memory.MemoryMB, name: "in all" }}
+        limits={{
+          cpu: resources?.Cpu.CpuShares,
+          memory: resources?.Memory.MemoryMB,
+          disk: stats && stats.AllocDirStats.Size / 2 ** 20,
+          name: "in all",
+        }}
       />
       <Section title="Allocations">
         <AllocationList

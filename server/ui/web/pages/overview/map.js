@@ -38,6 +38,8 @@ const Room = ({ title, used, reserved, total, format }) => (
 /** @param {{node: NodeOverview, used?: UsageRow, toneOfTile: (tile: AllocTile) => string}} props */
 function NodeCard({ node, used, toneOfTile }) {
   const tiles = node.Tiles && node.Tiles.length <= MAX_TILES ? node.Tiles : [];
+  /** @param {AllocTile} tile */
+  const nameOf = ({ JobID, Group }) => (!Group || JobID.includes(Group) ? JobID : `${JobID} ${Group}`);
   // The tiles repeat what the node's page lists, so keyboards and screen readers skip them.
   return (
     <li class={`node card ${toneOf(stateOf(node))}`} data-row>
@@ -60,9 +62,9 @@ function NodeCard({ node, used, toneOfTile }) {
             tabindex={-1}
             class={toneOfTile(tile)}
             href={allocationLink(tile.ID)}
-            title={`${tile.JobID}: ${tile.Status}, ${mebibytes(tile.MemoryMB)}`}
+            title={`${tile.JobID}, group ${tile.Group}: ${tile.Status}, ${mebibytes(tile.MemoryMB)}`}
           >
-            {tiles.length <= 12 && tile.JobID}
+            {tiles.length <= 12 && nameOf(tile)}
           </a>
         ))}
       </div>
