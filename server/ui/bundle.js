@@ -36,7 +36,7 @@ function licence(directory) {
 /** @type {Map<string, Uint8Array>} */
 const files = new Map();
 for (const path of filesBelow("web"))
-  if (!/\.(js|css|ts)$/.test(path)) files.set(relative("web", path), readFileSync(path));
+  if (!/\.(js|css|ts|hcl)$/.test(path)) files.set(relative("web", path), readFileSync(path));
 
 const WEB = resolve("web");
 
@@ -73,6 +73,7 @@ async function joinModules(options, fileOf) {
   const form = /** @type {const} */ ({
     // Calls of `h` are shorter than those of the runtime that `tsconfig.json` names for its types.
     tsconfigRaw: { compilerOptions: { jsx: "react", jsxFactory: "h", jsxFragmentFactory: "Fragment" } },
+    loader: { ".hcl": "text" },
     bundle: true,
     format: "esm",
     minify: true,

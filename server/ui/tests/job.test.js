@@ -316,17 +316,21 @@ browse(
   "an example runs as a template, with an action, a periodic job runs now, and an uploaded one is dispatched",
   async (page) => {
     await page.goto("jobs/run");
-    await page.getByRole("button", { name: "Program", pressed: true }).waitFor();
+    await page.getByRole("button", { name: "Web server", pressed: true }).waitFor();
     await inspect(page, "job-run");
     const run = async () => {
       await press(page, "Plan");
       await press(page, "Run");
       await confirm(page, "Run");
     };
-    await press(page, "Container");
-    await press(page, "Plan");
-    await sees(page, "1 allocation of web would wait for a node");
-    await press(page, "Back to the text");
+    assert.equal(await page.getByRole("button", { name: "Container" }).count(), 0, "no node has an engine");
+    await run();
+    const address = page.getByRole("link", { name: /^(http:\/\/)?127\.0\.0\.1:\d+/ }).first();
+    await eventually("the example answers", async () => {
+      const answer = await fetch((await address.getAttribute("href")) ?? "").catch(() => undefined);
+      return (await answer?.text()) === "Hello, this is your job\n";
+    });
+    await page.goto("jobs/run");
     await press(page, "Program");
     await press(page, "Save as a template");
     await page.getByLabel("Name", { exact: true }).fill("greeter");

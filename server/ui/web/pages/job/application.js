@@ -61,6 +61,37 @@ function Addresses({ routes }) {
   );
 }
 
+/** @param {{job: Job}} props The addresses of its services' instances, for a job without routes. */
+function InstanceAddresses({ job }) {
+  const services = job.TaskGroups.flatMap((group) => [group, ...group.Tasks].flatMap((it) => it.Services ?? []));
+  const { data } = useRead(services.length && !isTemplate(job) ? path("/job/{job_id}/services", job.ID) : null, {
+    params: { namespace: job.Namespace },
+    watch: watching(job, "Service"),
+  });
+  /** @param {string} name */
+  const speaksHttp = (name) =>
+    services.some(
+      (it) => it.Name === name && (it.PortLabel === "http" || it.Checks?.some(({ Type }) => Type === "http")),
+    );
+  // A group in the mesh has addresses that only the mesh reaches.
+  const isInMesh = job.TaskGroups.some((group) => group.Networks?.some((it) => it.Mode === "mesh"));
+  const urls = (isInMesh ? [] : (data ?? []))
+    .filter((it) => it.Port)
+    .map(({ ServiceName, Address, Port }) => {
+      const host = Address.includes(":") ? `[${Address}]` : Address;
+      return `${speaksHttp(ServiceName) ? "http://" : ""}${host}:${Port}`;
+    });
+  if (!urls.length) return null;
+  return (
+    <Fact title={urls.length > 1 ? "Addresses" : "Address"} kind="job-address">
+      {urls.slice(0, MAX_URLS).map((url) => (
+        <Url key={url} url={url} />
+      ))}
+      {urls.length > MAX_URLS && <a href={jobLink(job, "services")}>{number(urls.length - MAX_URLS)} more</a>}
+    </Fact>
+  );
+}
+
 /** @param {{job: Job, why: JobReasons}} props */
 function Instances({ job, why }) {
   // A migration that has completed is not missing from its service.
@@ -105,7 +136,7 @@ function LastDeployment({ job }) {
       </div>
       <p class="muted">
         v{last.Version}
-        {last.Summary && `: ${last.Summary}`}
+        {(last.CommitSubject || last.Summary) && `: ${last.CommitSubject || last.Summary}`}
       </p>
     </Fact>
   );
@@ -157,6 +188,7 @@ function Volumes({ job }) {
 export const Application = ({ job, why, routes }) => (
   <dl class="job-facts card">
     {!!routes?.length && <Addresses routes={routes} />}
+    {routes?.length === 0 && <InstanceAddresses job={job} />}
     {!isTemplate(job) && !job.Stop && <Instances job={job} why={why} />}
     {job.Periodic && !job.Stop && <NextLaunch job={job} why={why} />}
     <LastDeployment job={job} />

@@ -5,6 +5,7 @@ import { useRef, useState } from "../../lib/core.js";
 import { Command, Empty, Page } from "../../parts/basics.js";
 import { note } from "../../parts/dialog.js";
 import { Submit, useJobDraft } from "./definition.js";
+import webServer from "./hello_web.hcl";
 import { Templates } from "./templates.js";
 
 /** @import {Draft} from "./definition.js" */
@@ -31,6 +32,7 @@ const shell = (driver, script, more = "") => `    task "main" {
 
 /** @type {(driver: string) => Record<string, string>} `driver` runs the programs. */
 const examples = (driver) => ({
+  "Web server": webServer,
   Container: `# A web server in a container, on a port that the cluster picks.
 job "hello-web" {
   group "web" {
@@ -84,7 +86,10 @@ export default function Run() {
   const has = (/** @type {string} */ driver) => nodes.data?.some((it) => it.Drivers?.[driver]?.Healthy);
   const driver = ["exec", "raw_exec", "docker"].find(has);
   const sources = examples(driver ?? "exec");
-  const name = picked || (has("docker") || !driver ? "Container" : "Program");
+  // An example that no node can run would only fail. Without any node, all are shown.
+  if (nodes.data?.length && !has("docker")) delete sources.Container;
+  if (nodes.data?.length && !has("wasm")) delete sources["Web server"];
+  const name = [picked, has("docker") ? "Container" : "Web server"].find((it) => it in sources) ?? "Program";
   const draft = own ?? { source: (!picked && given) || sources[name], variables: "" };
 
   /** @param {Draft | undefined} it */
