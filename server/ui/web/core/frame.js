@@ -11,6 +11,7 @@ import {
   knownNamespaces,
   link,
   namespace,
+  param,
   preference,
   region,
   settings,
@@ -117,8 +118,10 @@ function Account() {
   )
     return null;
   const name = token.value && data ? data.Name || "Your token" : "Sign in";
+  const here = address.value && location.pathname + location.search;
+  const back = token.value && data ? "" : param("back") || (!here.includes("/settings/tokens") && here);
   return (
-    <a class="button account" href={link(["settings", "tokens"])}>
+    <a class="button account" href={link(["settings", "tokens"], { back })}>
       <Icon name="access" />
       <span>{name}</span>
     </a>

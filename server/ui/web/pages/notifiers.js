@@ -1,7 +1,9 @@
 // The notifiers, which send a message when something needs a person.
 import { namespace, ROOT } from "../core/address.js";
 import { path, put, remove } from "../core/api.js";
+import { millis } from "../core/format.js";
 import { useRead } from "../core/read.js";
+import { signal } from "../lib/core.js";
 import { Action, Command, Empty, loaded, Page, State, Time } from "../parts/basics.js";
 import { ask } from "../parts/dialog.js";
 import { entered, Field, NamespaceField } from "../parts/form.js";
@@ -27,6 +29,9 @@ const MUTES = [
   ["1d", "1 day"],
   ["7d", "1 week"],
 ];
+
+/** The last test of each notifier from this tab. The servers keep no record of tests. */
+const tests = signal(/** @type {Record<string, {at: number, error?: string}>} */ ({}));
 
 /** @param {() => void} reload */
 const add = (reload) =>
@@ -67,6 +72,7 @@ const test = ({ Name, Namespace, Origin }) =>
     action: "Send",
     run: async () => {
       const outcome = await put(path("/orch/notifier/{name}/test", Name), undefined, { namespace: Namespace });
+      tests.value = { ...tests.value, [`${Name}@${Namespace}`]: { at: Date.now(), error: outcome.Error } };
       if (outcome.Error) throw new Error(outcome.Error);
       return "The test message was delivered";
     },
@@ -101,7 +107,7 @@ const destroy = ({ Name, Namespace }, reload) =>
   });
 
 /** @param {Notifier} notifier */
-function state({ MutedUntil, Error: error }) {
+function state({ Name, Namespace, MutedUntil, DeliveredAt, Error: error }) {
   if (MutedUntil)
     return (
       <>
@@ -111,13 +117,20 @@ function state({ MutedUntil, Error: error }) {
         </span>
       </>
     );
-  return error ? (
-    <>
-      <State of="failing" /> It {error}
-    </>
-  ) : (
-    <State of="ready" />
-  );
+  if (error)
+    return (
+      <>
+        <State of="failing" /> It {error}
+      </>
+    );
+  const tested = tests.value[`${Name}@${Namespace}`];
+  if (tested?.error && tested.at > millis(DeliveredAt))
+    return (
+      <>
+        <State of="test failed" tone="bad" /> {tested.error}
+      </>
+    );
+  return tested || millis(DeliveredAt) ? <State of="ready" /> : <State of="nothing sent yet" tone="idle" />;
 }
 
 /** @type {(reload: () => void) => import("../parts/list.js").Column<Notifier>[]} */

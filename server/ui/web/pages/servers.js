@@ -3,7 +3,7 @@ import { link, nodeLink } from "../core/address.js";
 import { put, request } from "../core/api.js";
 import { count, duration, number } from "../core/format.js";
 import { useRead } from "../core/read.js";
-import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../parts/basics.js";
+import { Action, Command, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../parts/basics.js";
 import { byId, DiskBar, none } from "../parts/cells.js";
 import { ask } from "../parts/dialog.js";
 import { Table } from "../parts/list.js";
@@ -74,6 +74,18 @@ const transferButton = (it) =>
     </Action>
   );
 
+function BackupWarning() {
+  const { data } = useRead("/orch/overview", { params: { namespace: "default" } });
+  const problem = data?.Problems?.find((it) => it.Code === "RecoveryKeyMissing");
+  if (!problem) return null;
+  return (
+    <Notice tone="warn" title={problem.Title}>
+      <p>{problem.Text}</p>
+      <Command text={problem.Command} />
+    </Notice>
+  );
+}
+
 const backUp = () =>
   ask({
     title: "Download a backup?",
@@ -83,10 +95,7 @@ const backUp = () =>
           It holds the whole state of the cluster, so keep it as you keep a secret.{" "}
           <code>orch operator snapshot restore</code> reads it.
         </p>
-        <p>
-          If all servers are lost, its variables and tokens can be restored only with a recovery key. Create one once,
-          with <code>orch operator keyring recovery-key</code>.
-        </p>
+        <BackupWarning />
       </>
     ),
     action: "Download",

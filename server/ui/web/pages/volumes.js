@@ -110,18 +110,25 @@ const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
       : {
           title: `Delete ${Name}?`,
           body: (
-            <p>
-              {PluginID ? "Removes" : "The cluster forgets the volume. The data stays in"} <code>{HostPath}</code>.
-              {PluginID === "mkdir" &&
-                " Its node keeps the data in the trash for a while, unless that is switched off."}
-              {PluginID && PluginID !== "mkdir" && " Its plugin deletes the data."}
-            </p>
+            <>
+              <p>
+                {PluginID ? "Removes" : "The cluster forgets the volume. The data stays in"} <code>{HostPath}</code>.
+                {PluginID === "mkdir" &&
+                  " Its node keeps the data in the trash for a while, unless that is switched off."}
+                {PluginID && PluginID !== "mkdir" && " Its plugin deletes the data."}
+              </p>
+              <label class="choice">
+                <input type="checkbox" name="force" />
+                Use force: also if its node does not answer, or a job has a claim on it
+              </label>
+            </>
           ),
           action: "Delete",
           danger: true,
           typeName: Name,
-          run: async () => {
-            const { Data } = await remove(path("/volume/host/{volume_id}", ID), { namespace: Namespace });
+          run: async (form) => {
+            const params = { namespace: Namespace, force: form.has("force") };
+            const { Data } = await remove(path("/volume/host/{volume_id}", ID), params);
             navigate(link(["storage"]));
             if (Data?.Trashed) return `Deleted ${Name}. Its data is in the trash`;
             return Data?.KeptPath ? `Deleted ${Name}. Its data stays` : `Deleted ${Name}`;

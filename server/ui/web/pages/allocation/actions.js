@@ -1,9 +1,11 @@
 // Restarting, stopping and signalling allocations, and the links to their shells.
 import { link, settings } from "../../core/address.js";
-import { path, put } from "../../core/api.js";
+import { get, path, put } from "../../core/api.js";
 import { count, short } from "../../core/format.js";
 import { ask } from "../../parts/dialog.js";
-import { isActive, runningTasks } from "./state.js";
+import { noteOutcome } from "../../parts/outcome.js";
+import { noteVerdict } from "../job/outcome.js";
+import { hasEnded, isActive, jobOf, runningTasks } from "./state.js";
 
 /** @import {AllocationBase} from "./state.js" */
 
@@ -19,12 +21,37 @@ function where(allocs) {
   return `on ${nodes.length === 1 ? `node ${allocs[0]?.NodeName || short(nodes[0] ?? "")}` : count(nodes.length, "node")}`;
 }
 
+/** @typedef {(now: AllocationBase, before: AllocationBase) => boolean} IsDone */
+
+/** @type {(allocs: AllocationBase[], isDone: IsDone, result: string) => void} */
+function noteResult(allocs, isDone, result) {
+  let open = allocs;
+  noteOutcome(async () => {
+    const states = await Promise.all(
+      open.map((it) => get(path("/allocation/{alloc_id}", it.ID), { namespace: it.Namespace })),
+    );
+    open = open.filter((before, index) => !isDone(states[index], before));
+    const text = open.length ? `Not ${result} yet: ${named(open)}` : `${named(allocs)}: ${result}`;
+    return { text: text.replace(/^a/, "A"), isSettled: !open.length };
+  });
+}
+
+/** @type {IsDone} */
+const runsAgain = (now, before) =>
+  runningTasks(now).some((task) => now.TaskStates?.[task]?.StartedAt !== before.TaskStates?.[task]?.StartedAt);
+
 /**
  * Asks, and then sends a request for each active allocation. After a failure, the button continues with the rest.
  * @param {AllocationBase[]} chosen
- * @param {{verb: string, subject?: string, effect: (allocs: AllocationBase[]) => string, send: (id: string) => Promise<unknown>}} change
+ * @param {object} change
+ * @param {string} change.verb
+ * @param {string} [change.subject]
+ * @param {(allocs: AllocationBase[]) => string} change.effect
+ * @param {(id: string) => Promise<unknown>} change.send
+ * @param {IsDone} change.isDone
+ * @param {string} change.result What an allocation is once that is so.
  */
-function changeEach(chosen, { verb, subject = "", effect, send }) {
+function changeEach(chosen, { verb, subject = "", effect, send, isDone, result }) {
   const allocs = chosen.filter(isActive);
   if (!allocs.length)
     return ask({
@@ -52,7 +79,7 @@ function changeEach(chosen, { verb, subject = "", effect, send }) {
         });
         done++;
       }
-      return `${verb} requested for ${subject}${named(allocs)}`;
+      noteResult(allocs, isDone, result);
     },
   });
 }
@@ -66,6 +93,8 @@ export const restart = (allocs, task) =>
       `Stops ${task ? "the task" : "the running tasks"} ${where(all)}, and starts ${task ? "it" : "them"} again in place.` +
       (all.length > 1 ? " It does not wait for one allocation to be healthy before it restarts the next." : ""),
     send: (id) => put(path("/client/allocation/{alloc_id}/restart", id), { TaskName: task ?? "" }),
+    isDone: runsAgain,
+    result: "running again",
   });
 
 /** @param {AllocationBase[]} allocs */
@@ -75,6 +104,8 @@ export const stop = (allocs) =>
     effect: (all) =>
       `Stops all tasks of ${named(all)} ${where(all)}. The job keeps its count, so the scheduler places replacements.`,
     send: (id) => put(path("/allocation/{alloc_id}/stop", id)),
+    isDone: hasEnded,
+    result: "stopped",
   });
 
 /** @param {AllocationBase} alloc A failed allocation. */
@@ -89,8 +120,8 @@ export const replace = (alloc) =>
     ),
     action: "Replace",
     run: () =>
-      put(path("/allocation/{alloc_id}/stop", alloc.ID), undefined, { reschedule: true }).then(
-        () => "Replacement requested",
+      put(path("/allocation/{alloc_id}/stop", alloc.ID), undefined, { reschedule: true }).then(({ EvalID }) =>
+        noteVerdict(jobOf(alloc), EvalID),
       ),
   });
 

@@ -160,8 +160,11 @@ function Download({ id, file, name }) {
 }
 
 /** @param {{alloc: Allocation, task?: string, parts: string[], linkTo: (...parts: string[]) => string}} props */
-export function Files({ alloc: { ID: id }, task, parts, linkTo }) {
-  const file = `/${[task, ...parts].filter(Boolean).join("/")}`;
+export function Files({ alloc: { ID: id, TaskStates }, task, parts, linkTo }) {
+  const steps = task ? [task, ...parts] : parts;
+  // The `alloc` of an isolated task is a mount point, which is empty outside the task.
+  const isShared = steps[1] === "alloc" && steps[0] in (TaskStates ?? {});
+  const file = `/${steps.slice(Number(isShared)).join("/")}`;
   const follows = !!param("follow");
   const stat = useRead(path("/client/fs/stat/{alloc_id}", id), {
     params: { path: file },

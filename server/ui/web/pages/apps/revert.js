@@ -1,6 +1,7 @@
 // The dialogs that revert a Compose project or a pack deployment.
-import { path, put } from "../../core/api.js";
+import { get, path, put } from "../../core/api.js";
 import { ask } from "../../parts/dialog.js";
+import { noteOutcome } from "../../parts/outcome.js";
 import { DataLosses } from "./details.js";
 import { SubjectAndAuthor } from "./parts.js";
 
@@ -25,7 +26,12 @@ function request(app, target, options) {
 async function sendRevert(app, target, { isConfirmed }) {
   const change = await request(app, target, { Confirm: isConfirmed });
   if (!change.Changed) return `${app.Name} is as in revision ${target.Number} already`;
-  return ["Revert requested", ...change.Warnings].join(". ");
+  noteOutcome(async () => {
+    const now = await get(path("/app/{name}", app.Name), { namespace: app.Namespace, kind: app.Kind });
+    const text = `${app.Name} has the jobs of revision ${target.Number}, and is ${now.Status}`;
+    return { text, isSettled: now.Status !== "progressing" };
+  });
+  return change.Warnings.join(". ");
 }
 
 /** @type {(app: App, target: AppRevision, losses: string[]) => void} */

@@ -8,6 +8,7 @@ import { ask } from "../../parts/dialog.js";
 import { askToSave } from "../../parts/edit.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { byName, exactJob, getJob, planJob, putJob, route, sourceOf } from "./api.js";
+import { noteStop, noteVerdict } from "./outcome.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
@@ -92,11 +93,11 @@ export const stop = (jobs) =>
       for (const [done, job] of jobs.entries()) {
         await remove(route(job, ""), { namespace: job.Namespace }).catch((error) => {
           throw done
-            ? new Error(`Stop requested for ${named(jobs.slice(0, done))}, but not for ${job.ID}: ${error.message}`)
+            ? new Error(`This stops ${named(jobs.slice(0, done))}, but not ${job.ID}: ${error.message}`)
             : error;
         });
       }
-      return `Stop requested for ${named(jobs)}`;
+      noteStop(jobs, named(jobs));
     },
   }));
 
@@ -133,13 +134,13 @@ export const start = (job) =>
     run: async () => {
       // The stored job, not its text: that would lose later scaling, and variables from the environment.
       const [stored, Submission] = await Promise.all([exactJob(job), sourceOf(job, job.Version)]);
-      await putJob(job, "", {
+      const { EvalID } = await putJob(job, "", {
         Job: { ...stored, Stop: false },
         Submission,
         EnforceIndex: true,
         JobModifyIndex: job.JobModifyIndex,
       });
-      return `Start requested for ${job.ID}`;
+      noteVerdict(job, EvalID);
     },
   });
 
@@ -224,6 +225,10 @@ export const restart = (jobs) =>
 /** @type {(title: string, text: string, action: string, send: () => Promise<unknown>, done: string, danger?: boolean) => void} */
 export const confirm = (title, text, action, send, done, danger) =>
   ask({ title, body: <p>{text}</p>, action, danger, run: () => send().then(() => done) });
+
+/** @type {(job: JobKey, title: string, text: string, action: string, send: () => Promise<{EvalID?: string}>) => void} */
+const confirmChange = (job, title, text, action, send) =>
+  ask({ title, body: <p>{text}</p>, action, run: () => send().then(({ EvalID }) => noteVerdict(job, EvalID)) });
 
 /** @type {(label: string, attributes: object) => Children} */
 const field = (label, attributes) => (
@@ -316,7 +321,7 @@ export function tryAgain(job) {
   const send = () => putJob(job, "/evaluate", { EvalOptions: { ForceReschedule: true } });
   const text =
     "This replaces failed allocations without their delay, also after the last attempt, and looks for room again. Running ones stay.";
-  confirm(`Try ${job.ID} again now?`, text, "Try again", send, "Evaluation requested");
+  confirmChange(job, `Try ${job.ID} again now?`, text, "Try again", send);
 }
 
 /** @type {(job: JobKey & {Type?: string}, groups: string[]) => void} `groups` have failed or were skipped, if they are known. */
@@ -325,19 +330,15 @@ export function retry(job, groups) {
     groups.slice(0, MAX_NAMED).join(", ") + (groups.length > MAX_NAMED ? ` and ${groups.length - MAX_NAMED} more` : "");
   const how = !job.Type || job.Type.endsWith("batch") ? "" : " The job gets a new version with the same specification.";
   const text = `This runs the failed and skipped groups again${names && `: ${names}`}. Completed allocations stay as they are.${how}`;
-  confirm(
-    `Retry ${job.ID}?`,
-    text,
-    "Retry",
-    () => put(path("/orch/job/{job_id}/retry", job.ID), undefined, { namespace: job.Namespace }),
-    "Retry requested",
+  confirmChange(job, `Retry ${job.ID}?`, text, "Retry", () =>
+    put(path("/orch/job/{job_id}/retry", job.ID), undefined, { namespace: job.Namespace }),
   );
 }
 
 /** @param {Job} job */
 export function runNow(job) {
   const text = "This launches a run now, also beside one that still runs. The schedule stays as it is.";
-  confirm(`Run ${job.ID} now?`, text, "Run now", () => putJob(job, "/periodic/force"), "Launch requested");
+  confirmChange(job, `Run ${job.ID} now?`, text, "Run now", () => putJob(job, "/periodic/force"));
 }
 
 /** @param {Job} job */
@@ -401,12 +402,12 @@ export function promote(it) {
     0,
   );
   const text = `The canaries take the place of old allocations${rest ? `, and the deployment goes on with ${rest} more` : ""}.`;
-  confirm(
+  confirmChange(
+    { ID: it.JobID, Namespace: it.Namespace },
     `Promote version ${it.JobVersion}?`,
     text,
     "Promote",
     deploymentRequest(it, "promote", { DeploymentID: it.ID, All: true }),
-    "Promotion requested",
   );
 }
 
@@ -452,8 +453,8 @@ export const revert = (job, to, effect) =>
     ),
     action: "Revert",
     run: () =>
-      putJob(job, "/revert", { JobVersion: to.Version, EnforcePriorVersion: job.Version }).then(
-        () => "Revert requested",
+      putJob(job, "/revert", { JobVersion: to.Version, EnforcePriorVersion: job.Version }).then(({ EvalID }) =>
+        noteVerdict(job, EvalID),
       ),
   });
 

@@ -1,7 +1,7 @@
 // The text of a job: read, edit, plan, run.
 import { jobLink, navigate, ownNamespace, param, setParams, settings } from "../../core/address.js";
 import { useAnswer } from "../../core/answer.js";
-import { codeOf, request } from "../../core/api.js";
+import { codeOf, json, request } from "../../core/api.js";
 import { useDraft } from "../../core/drafts.js";
 import { asShown, withEdit } from "../../core/merge.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
@@ -11,11 +11,12 @@ import { Field } from "../../parts/form.js";
 import { exactJob, getJob, parseExactly, planJob, putJob, sourceOf, useJob } from "./api.js";
 import { Comparison, effectOf, JobChanges, PlanView } from "./diff.js";
 import { Editor } from "./editor.js";
+import { noteVerdict } from "./outcome.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey, Params} from "../../core/address.js" */
 /** @import {Job, JobPlanResponse} from "../../core/api_types.js" */
-/** @import {ParseError} from "./editor.js" */
+/** @import {JobParseRequest, JobTextError} from "../../core/api_types.js" */
 
 /**
  * A job's text in the editor, with a variable file and the values of `-var`.
@@ -31,33 +32,32 @@ export const useJobDraft = useDraft;
 /** @type {(source: string) => boolean} */
 const isJson = (source) => source.trimStart().startsWith("{");
 
+/** A text that is no job. */
+class TextError extends Error {
+  /** @type {JobTextError[]} */
+  places = [];
+}
+
+/** @type {(body: JobParseRequest, namespace: string) => Promise<string>} The job in JSON. */
+async function parseHcl(body, namespace) {
+  const options = /** @type {const} */ ({ method: "PUT", params: { namespace }, body, isQuery: true });
+  try {
+    return await (await request("/jobs/parse", options)).text();
+  } catch (error) {
+    if (codeOf(error) !== "invalid") throw error;
+    const places = await request("/orch/job-text-errors", options).then(json, () => []);
+    throw Object.assign(new TextError(/** @type {Error} */ (error).message), { places: places ?? [] });
+  }
+}
+
 /** @type {(draft: Draft, fallback: string) => Promise<Job>} `fallback` is the namespace of a job that names none. */
 async function parse({ source, variables, flags }, fallback) {
-  const parseHcl = () =>
-    request("/jobs/parse", {
-      method: "PUT",
-      params: { namespace: fallback },
-      body: { JobHCL: source, Variables: variables, VariableFlags: flags, Canonicalize: true },
-      isQuery: true,
-    });
-  const parsed = parseExactly(isJson(source) ? source : await (await parseHcl()).text());
+  const body = { JobHCL: source, Variables: variables, VariableFlags: flags, Canonicalize: true };
+  const parsed = parseExactly(isJson(source) ? source : await parseHcl(body, fallback));
   const job = parsed.Job ?? parsed;
   if (!job.ID) throw new Error("The job has no ID");
   return { ...job, Namespace: job.Namespace || fallback };
 }
-
-/** A parser's error, followed by the source line, carets and hints. */
-const PARSER_ERROR = /(input\.hcl|variables):(\d+):(\d+): error: (.*)((?:\n {2}.*)*)/g;
-
-/** @type {(error: Error | null) => ParseError[]} */
-const problemsIn = (error) =>
-  [...(error?.message ?? "").matchAll(PARSER_ERROR)].map(([, file = "", line, column, text, more = ""]) => ({
-    file,
-    line: Number(line),
-    column: Number(column),
-    length: /^\s*(\^+)$/m.exec(more)?.[1]?.length ?? 1,
-    text: [text, ...(more.match(/(?<=^ {2}(help|note): ).*/gm) ?? [])].join("; "),
-  }));
 
 /** @param {{job: JobKey, index: number}} props Shows the changes since the version with that index. */
 function Conflict({ job, index }) {
@@ -159,7 +159,8 @@ export function Submit({ draft, setDraft, edited, tools }) {
       VariableFlags: draft.flags,
     };
     try {
-      await putJob(job, "", { Job: job, Submission, EnforceIndex: true, JobModifyIndex });
+      const { EvalID } = await putJob(job, "", { Job: job, Submission, EnforceIndex: true, JobModifyIndex });
+      noteVerdict(job, EvalID);
     } catch (failure) {
       if (codeOf(failure) !== "conflict") throw failure;
       // Another kind of conflict, such as a change of the job's type, leaves the index as it is.
@@ -170,16 +171,15 @@ export function Submit({ draft, setDraft, edited, tools }) {
     }
     setDraft(undefined);
     navigate(jobLink(job));
-    return `${job.ID} was submitted`;
   };
 
-  const problems = problemsIn(error);
-  /** @type {(label: string, file: string, field: "source" | "variables") => Children} */
-  const editor = (label, file, field) => (
+  const problems = error instanceof TextError ? error.places : [];
+  /** @type {(label: string, field: "source" | "variables") => Children} */
+  const editor = (label, field) => (
     <Editor
       label={label}
       text={draft[field]}
-      problems={problems.filter((it) => it.file === file)}
+      problems={problems.filter((it) => it.IsInVariables === (field === "variables"))}
       onChange={(/** @type {string} */ text) => setDraft({ ...draft, [field]: text })}
     />
   );
@@ -228,13 +228,13 @@ export function Submit({ draft, setDraft, edited, tools }) {
             </Action>
           </div>
         </div>
-        {editor("Job text", "input.hcl", "source")}
+        {editor("Job text", "source")}
         {problems.length ? (
           <div role="alert">
             <Notice tone="bad" title="The job cannot be parsed">
               {problems.map((it) => (
                 <p>
-                  {it.file === "variables" ? "Variables, line" : "Line"} {it.line}, column {it.column}: {it.text}
+                  {it.IsInVariables ? "Variables, line" : "Line"} {it.Line}, column {it.Column}: {it.Text}
                 </p>
               ))}
             </Notice>
@@ -251,7 +251,7 @@ export function Submit({ draft, setDraft, edited, tools }) {
               </span>
             }
           >
-            {editor("Values of variables", "variables", "variables")}
+            {editor("Values of variables", "variables")}
           </Section>
         )}
         <Flags flags={draft.flags} onChange={(flags) => setDraft({ ...draft, flags })} />

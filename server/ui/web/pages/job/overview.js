@@ -11,7 +11,7 @@ import {
   settings,
 } from "../../core/address.js";
 import { quote } from "../../core/api.js";
-import { count, mebibytes, megahertz, number, short } from "../../core/format.js";
+import { count, mebibytes, megahertz, millis, number, short } from "../../core/format.js";
 import { isCutOff } from "../../core/read.js";
 import { useEffect } from "../../lib/core.js";
 import {
@@ -21,6 +21,7 @@ import {
   Empty,
   Facts,
   Notice,
+  now,
   Section,
   Sentence,
   State,
@@ -105,7 +106,7 @@ function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }
       {Summary.Code === "failed_deployment" && (
         <p>A deployment stays failed, also if its tasks recover. The next version of the job begins a new one.</p>
       )}
-      {Summary.Until && (
+      {millis(Summary.Until) > now.value && (
         <p>
           {nextStep(Summary.Code)} <Time at={Summary.Until} />
         </p>

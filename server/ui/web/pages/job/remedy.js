@@ -3,10 +3,11 @@ import { link, settings } from "../../core/address.js";
 import { get, path } from "../../core/api.js";
 import { mebibytes } from "../../core/format.js";
 import { Action } from "../../parts/basics.js";
-import { ask } from "../../parts/dialog.js";
+import { ask, note } from "../../parts/dialog.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { retry } from "./actions.js";
 import { exactJob, getJob, putJob, sourceOf } from "./api.js";
+import { noteVerdict } from "./outcome.js";
 
 /** @import {JobKey} from "../../core/address.js" */
 /** @import {Cause} from "../../core/api_types.js" */
@@ -29,7 +30,10 @@ async function setMemory(key, cause, memory) {
   resources[field] = memory;
   if (resources.MemoryMaxMB > 0) resources.MemoryMaxMB = Math.max(resources.MemoryMaxMB, memory);
   const Submission = await sourceOf(owner, job.Version);
-  await putJob(owner, "", { Job: job, Submission, EnforceIndex: true, JobModifyIndex: job.JobModifyIndex });
+  const change = { Job: job, Submission, EnforceIndex: true, JobModifyIndex: job.JobModifyIndex };
+  const { EvalID } = await putJob(owner, "", change);
+  if (EvalID) noteVerdict(owner, EvalID);
+  else note(`The next run of ${owner.ID} gets ${mebibytes(memory)}`);
 }
 
 /** @type {(job: JobKey, cause: Cause, memory: number) => void} */
@@ -50,7 +54,7 @@ const raiseMemory = (job, cause, memory) =>
       </>
     ),
     action: "Raise",
-    run: (form) => setMemory(job, cause, Number(form.get("memory"))).then(() => "A new version was submitted"),
+    run: (form) => setMemory(job, cause, Number(form.get("memory"))),
   });
 
 /** @param {{job: JobKey, cause?: Cause | null, command: string, small?: boolean}} props */

@@ -1,10 +1,11 @@
 // A source: its commit, how each job stands to git, and the differences.
 import { link, splitNamespace } from "../../core/address.js";
-import { path, put } from "../../core/api.js";
+import { get, path, put } from "../../core/api.js";
 import { duration } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { Action, Empty, Facts, loaded, Notice, Page, Section } from "../../parts/basics.js";
 import { ask } from "../../parts/dialog.js";
+import { noteOutcome } from "../../parts/outcome.js";
 import {
   AppError,
   AppWarnings,
@@ -37,6 +38,13 @@ const named = (jobs) =>
     .join(", ") + (jobs.length > MAX_NAMED ? ` and ${jobs.length - MAX_NAMED} more` : "");
 
 /** @param {GitSource} source */
+const noteSync = ({ Name, Namespace }) =>
+  noteOutcome(async () => {
+    const { Pending, Status } = await get(path("/gitops/source/{name}", Name), { namespace: Namespace });
+    return { text: `${Name} is ${Pending ? "still being fetched" : Status}`, isSettled: !Pending };
+  });
+
+/** @param {GitSource} source */
 function sync(source) {
   const [drifted = [], failed = [], orphaned = []] = ["drifted", "failed", "orphaned"].map((status) =>
     source.Jobs.filter((it) => it.Status === status),
@@ -66,7 +74,7 @@ function sync(source) {
       </>
     ),
     action: "Sync",
-    run: (form) => send(source, "sync", { confirm: form.has("confirm") }).then(() => "Sync requested"),
+    run: (form) => send(source, "sync", { confirm: form.has("confirm") }).then(() => noteSync(source)),
   });
 }
 
