@@ -56,6 +56,9 @@ pub struct ClusterProblem {
     pub text: String,
     /// A command that shows more, or that ends the problem; may be empty.
     pub command: String,
+    /// What that command does, if it ends the problem.
+    #[json(omit_empty)]
+    pub remedy: Option<crate::why::Remedy>,
     /// ID of the newest allocation with this problem, or "".
     pub allocation: String,
     /// Name of the task with this problem, or "".

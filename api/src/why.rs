@@ -229,6 +229,21 @@ pub struct Reason {
     pub until: Time,
     /// A command that shows more, or that ends this state; empty if there is none.
     pub command: String,
+    /// What that command does, if it ends this state.
+    #[json(omit_empty)]
+    pub remedy: Option<Remedy>,
+}
+
+/// A request that ends a state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Remedy {
+    RetryJob,
+    PromoteDeployment,
+    StopAllocation,
+    /// One of a newer version.
+    #[serde(other)]
+    Unknown,
 }
 
 /// Nodes that cannot run an allocation for the same reason.

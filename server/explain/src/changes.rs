@@ -88,6 +88,7 @@ pub(crate) fn revert_notice(state: &State, job: &Job, audience: Audience, now: T
         text: format!("Version {version}{change} has failed: {}", failure(state, failed, audience, now)),
         until: job.submit_time.plus(REVERT_NOTICE).into(),
         command: command("deployment status", &job.namespace, &[&short_id(&failed.id)]),
+        remedy: None,
     })
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Reasons(Vec<(Weight, Reason)>);
 
 impl Reasons {
     pub(crate) fn add(&mut self, weight: Weight, code: ReasonCode, text: String, until: Timestamp) {
-        self.push(weight, Reason { code, text, until: until.into(), command: String::new() });
+        self.push(weight, Reason { code, text, until: until.into(), command: String::new(), remedy: None });
     }
 
     pub(crate) fn push(&mut self, weight: Weight, reason: Reason) {

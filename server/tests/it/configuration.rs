@@ -89,7 +89,7 @@ async fn only_nodes_of_the_ingress_pools_get_the_certificates_for_services() {
         log: None,
         diagnostics: None,
         audit: None,
-        parse_job: Arc::new(|_| Err("no jobs are parsed".into())),
+        parse_job: Arc::new(|_| Err(orch_http::ParseFailure::default())),
     });
     for (number, pool, status) in [(1, "edge", 200), (2, "default", 403)] {
         let node = testing::node(number);

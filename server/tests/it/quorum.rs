@@ -1,6 +1,7 @@
 //! Clusters with missing, returning and removed servers.
 
 use orch_http::Consistency;
+use orch_http::control::LeadershipTarget;
 use orch_model::testing;
 
 use crate::cluster::{
@@ -103,4 +104,23 @@ async fn changes_of_the_members_at_the_same_time_take_turns() {
     let (first, second) = tokio::join!(leader.remove_peer(&followers[0].id), leader.remove_peer(&followers[1].id));
     first.unwrap();
     second.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_of_the_leadership_succeeds_only_if_its_target_leads() {
+    let mut members = servers(3).await;
+    wait_for_certificates(&members).await;
+    let leader = leader_of(&members).await;
+    let (next, dead) = ((leader + 1) % 3, (leader + 2) % 3);
+    let plane = members[leader].plane();
+    wait_for("all servers vote", || async {
+        let servers = plane.raft_configuration(Consistency::Stale).await.unwrap().servers;
+        servers.iter().filter(|server| server.voter).count() == 3
+    })
+    .await;
+    let [to_next, to_dead] = [next, dead].map(|member| members[member].config.rpc_advertise.clone());
+    plane.transfer_leadership(LeadershipTarget::Address(to_next)).await.unwrap();
+    assert_eq!(leader_of(&members).await, next);
+    members[dead].stop().await;
+    members[next].plane().transfer_leadership(LeadershipTarget::Address(to_dead)).await.unwrap_err();
 }

@@ -1,4 +1,4 @@
-// Each form meets an expired token, a frozen agent or a lost answer, and a name that exists.
+// Each form meets an expired token, a lost answer, a frozen agent, and a name that exists.
 import assert from "node:assert/strict";
 import { field, hasToken, openSignedIn, press, signIn, typing } from "./form_steps.js";
 import { api, browse, runJob } from "./harness.js";
@@ -152,19 +152,24 @@ const FORMS = [
  * @type {(page: Page, action: string, end: (route: Route) => Promise<unknown>) => Promise<void>}
  */
 async function pressUnanswered(page, action, end) {
+  let ended = () => {};
+  const hasEnded = new Promise((resolve) => (ended = () => resolve(undefined)));
   /** @param {Route} route */
   const intercept = async (route) => {
     if (!route.request().headers()["idempotency-key"]) return route.fallback();
     await route.fetch();
     await end(route);
+    ended();
   };
   await page.route("**/v1/**", intercept);
   await press(page.getByRole("dialog"), action);
+  await hasEnded;
+  await page.getByRole("dialog").getByRole("button", { name: action, exact: true, disabled: false }).waitFor();
   await page.getByRole("dialog").getByText("The agent does not answer").waitFor();
   await page.unroute("**/v1/**", intercept);
 }
 
-for (const [index, form] of FORMS.entries()) {
+for (const form of FORMS) {
   browse(`${form.name} outlasts its token, is written once, and replaces nothing`, async (page) => {
     const dialog = page.getByRole("dialog");
     const fill = async (/** @type {Form["differ"]} */ differ) => {
@@ -186,11 +191,10 @@ for (const [index, form] of FORMS.entries()) {
     await hasToken(page, "second");
     assert.deepEqual(await form.stored(), []);
 
-    // Both end in the same error of one function, so each form meets one of them.
-    const freeze = () => page.clock.fastForward("01:00");
-    await pressUnanswered(page, form.action, index % 2 ? freeze : (route) => route.abort());
+    await pressUnanswered(page, form.action, (route) => route.abort());
     const written = await form.stored();
     assert.equal(written.length, 1);
+    await pressUnanswered(page, form.action, () => page.clock.fastForward("01:00"));
     await press(dialog, form.action);
     await dialog.getByRole("button", { name: form.action, exact: true }).waitFor({ state: "detached" });
     assert.deepEqual(await form.stored(), written);

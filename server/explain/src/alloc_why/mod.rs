@@ -27,7 +27,7 @@ pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> Alloc
         let text = problem.cause.text.clone();
         let command = problem.cause.command.clone();
         let until = problem.restart_at.unwrap_or(Timestamp::NONE).into();
-        reasons.push(Weight::Problem, Reason { code: problem.cause.code, text, until, command });
+        reasons.push(Weight::Problem, Reason { code: problem.cause.code, text, until, command, remedy: None });
     }
     add_end(state, alloc, &mut reasons);
     add_replacement(state, alloc, now, &mut reasons);

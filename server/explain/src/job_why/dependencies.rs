@@ -1,6 +1,6 @@
 //! What a group with `depends_on` waits for, or why it was skipped.
 
-use orch_api::why::{DependencyState, JobHealth, Reason, ReasonCode};
+use orch_api::why::{DependencyState, JobHealth, Reason, ReasonCode, Remedy};
 use orch_model::job::{Dependency, TaskGroup};
 use orch_model::progress::Gate;
 use orch_scheduler::dependencies::{Fulfilment, GroupStatus, Targets, deadline, listed_per_group};
@@ -69,7 +69,10 @@ impl Standing {
             Gate::Skipped(skip) if skip.is_failure => {
                 let command = command("job retry", &job.namespace, &[job.id.as_str()]);
                 let text = format!("Version {} was skipped, because {}", job.version, skip.reason);
-                standing.reasons.push((Weight::Stuck, Reason { command, ..plain(ReasonCode::FailedDependency, text) }));
+                standing.reasons.push((
+                    Weight::Stuck,
+                    Reason { command, remedy: Some(Remedy::RetryJob), ..plain(ReasonCode::FailedDependency, text) },
+                ));
                 standing.health = Some(JobHealth::Failing);
             }
             Gate::Skipped(skip) => {
@@ -100,6 +103,7 @@ fn waiting(state: &State, row: &JobRow, dependency: &Dependency) -> (Weight, Rea
         text: format!("Waiting for {dependency}{obstacle}"),
         until: deadline(row, dependency).unwrap_or_default().into(),
         command: other.map(|job| command("job why", &job.namespace, &[job.id.as_str()])).unwrap_or_default(),
+        remedy: None,
     };
     (if obstacle.is_empty() { Weight::Dependency } else { Weight::Stuck }, reason)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_api::why::{Reason, ReasonCode};
+use orch_api::why::{Reason, ReasonCode, Remedy};
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::{AnalysisProgress, DeploymentStatus, GroupRollout, Rollback};
 use orch_model::job::HealthCheck;
@@ -31,7 +31,13 @@ impl Group<'_> {
                 let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
                 reasons.push(
                     Weight::Stuck,
-                    Reason { code: ReasonCode::FailedDeployment, text, command, ..Reason::default() },
+                    Reason {
+                        code: ReasonCode::FailedDeployment,
+                        text,
+                        command,
+                        remedy: Some(Remedy::RetryJob),
+                        ..Reason::default()
+                    },
                 );
             }
             DeploymentStatus::Failed => {
@@ -131,6 +137,7 @@ impl Group<'_> {
             text: format!("Without progress, the deployment fails at its deadline, and {then}"),
             until: rollout.require_progress_by.into(),
             command: command("deployment fail", &self.job.namespace, &[&short_id(&deployment.id)]),
+            remedy: None,
         })
     }
 
@@ -151,6 +158,7 @@ pub(super) fn late_reason(alloc: &Allocation) -> Reason {
             "Allocation {id} was not healthy in time, and its deployment cannot succeed until it is replaced"
         ),
         command: command("alloc stop", &alloc.job.namespace, &[&id]),
+        remedy: Some(Remedy::StopAllocation),
         ..Reason::default()
     }
 }
@@ -165,6 +173,7 @@ pub(crate) fn promotion_reason(deployment: &Deployment) -> Reason {
         code: ReasonCode::AwaitsPromotion,
         text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),
         command: command("deployment promote", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
+        remedy: Some(Remedy::PromoteDeployment),
         ..Reason::default()
     }
 }

@@ -41,8 +41,13 @@ impl Group<'_> {
         let leaving: Vec<&Allocation> =
             self.allocs.iter().map(|alloc| &***alloc).filter(|alloc| drain_of(alloc).is_some()).collect();
         let until = leaving.iter().filter_map(|alloc| drain_of(alloc)?.force_at).max().unwrap_or(Timestamp::NONE);
-        let reason =
-            |text: String| Reason { code: ReasonCode::Draining, text, until: until.into(), command: String::new() };
+        let reason = |text: String| Reason {
+            code: ReasonCode::Draining,
+            text,
+            until: until.into(),
+            command: String::new(),
+            remedy: None,
+        };
         let number = std::num::NonZero::new(leaving.len())?.get();
         let allocations = count(number, "allocation");
         let staying: Vec<_> = leaving.into_iter().filter(|alloc| !alloc.desired.is_stop()).collect();
@@ -97,6 +102,7 @@ impl Group<'_> {
             command: cause.as_ref().map(|_| cancel_command(staying)).unwrap_or_default(),
             text: format!("{leave} {wait}{}", cause.map(|cause| format!(". {cause}")).unwrap_or_default()),
             until: ends.min().unwrap_or(Timestamp::NONE).into(),
+            remedy: None,
         }
     }
 }

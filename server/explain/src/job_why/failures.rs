@@ -137,6 +137,6 @@ impl Group<'_> {
             Outlook::Restart => ReasonCode::AwaitsRestart,
             Outlook::Unready | Outlook::Unchanged => cause.map_or(ReasonCode::Failed, |cause| cause.code),
         };
-        Failure { reason: Reason { code, text: parts.join("; "), until: at.into(), command }, problem }
+        Failure { reason: Reason { code, text: parts.join("; "), until: at.into(), command, remedy: None }, problem }
     }
 }

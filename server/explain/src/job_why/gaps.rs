@@ -2,7 +2,7 @@
 //!
 //! A gap counts whether or not its cause is known, so that "starting" cannot last for ever.
 
-use orch_api::why::{Reason, ReasonCode};
+use orch_api::why::{Reason, ReasonCode, Remedy};
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::Deployment;
 use orch_model::evaluation::EvalStatus;
@@ -61,7 +61,13 @@ impl Group<'_> {
         let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
         Some(Gap {
             title: "Service has ended",
-            reason: Reason { code: ReasonCode::ServiceEnded, text, command, ..Reason::default() },
+            reason: Reason {
+                code: ReasonCode::ServiceEnded,
+                text,
+                command,
+                remedy: Some(Remedy::RetryJob),
+                ..Reason::default()
+            },
             has_quit: true,
         })
     }

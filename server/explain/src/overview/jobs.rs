@@ -83,6 +83,7 @@ fn problems_of(state: &State, job: &Job, reasons: &JobReasons) -> Vec<(Severity,
         page: page("jobs", &job.namespace, job.id.as_str()),
         text: reason.text,
         command: reason.command,
+        remedy: reason.remedy,
         ..ClusterProblem::default()
     };
     let unwell = |severity| {

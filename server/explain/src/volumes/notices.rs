@@ -22,6 +22,7 @@ pub fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
             text: format!("on node {:?}, {}", node.described.name, notice.text),
             until: notice.kept_until.into(),
             command: String::new(),
+            remedy: None,
         })
     });
     let moving = volume.mobility.moving.and_then(|_| move_of(state, volume)).map(|(_, reason)| reason);

@@ -208,6 +208,9 @@ async fn create(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn write_new(call: &Call, view: &View, id: AclTokenId, given: &AclToken) -> Result<Response, Error> {
+    if !call.params.get("hash").is_empty() {
+        return Err(Error::new(Kind::Conflict, "the token with this hash does not exist"));
+    }
     let created = token_time(view);
     let expires = expiry(call, given, created)?;
     let token = NewToken { id, secret: id_or_new(given.secret_id.reveal(), "SecretID")?, created, expires };

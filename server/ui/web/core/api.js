@@ -51,6 +51,8 @@ const DEADLINES_MS = { GET: 15_000, PUT: 60_000, DELETE: 60_000 };
 /** @type {Map<string, string>} The `Idempotency-Key` of each write without an answer. Its repetition has the same. */
 const unanswered = new Map();
 
+export const randomKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+
 /** Makes each further write a new one, also if it equals one that has got no answer. */
 export const forgetUnanswered = () => unanswered.clear();
 
@@ -77,7 +79,7 @@ export async function request(route, { method, params, body, signal, secret = to
   const text = body === undefined ? null : JSON.stringify(body);
   const write = method && method !== "GET" && !options.isQuery ? `${method} ${url} ${text}` : "";
   if (write) {
-    const key = unanswered.get(write) ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
+    const key = unanswered.get(write) ?? randomKey();
     unanswered.set(write, key);
     headers.set("Idempotency-Key", key);
   }

@@ -1,6 +1,6 @@
 // The dialogs that change a job or its deployment.
 import { jobLink, link, navigate } from "../../core/address.js";
-import { get, json, path, put, remove, request } from "../../core/api.js";
+import { get, json, path, put, randomKey, remove, request } from "../../core/api.js";
 import { count, short } from "../../core/format.js";
 import { signal, useEffect, useState } from "../../lib/core.js";
 import { Bar, Command, Failure, Notice } from "../../parts/basics.js";
@@ -355,6 +355,8 @@ export function dispatch(job) {
     });
   };
   const required = Payload === "required";
+  /** @type {Map<string, string>} The servers dispatch once for each token, also if an agent restarts between two attempts. */
+  const tokens = new Map();
   ask({
     title: `Dispatch ${job.ID}`,
     body: (
@@ -375,10 +377,10 @@ export function dispatch(job) {
         names.map((name) => [name, form.get(`meta.${name}`)]).filter(([, value]) => value),
       );
       const bytes = new TextEncoder().encode(String(form.get("payload") ?? ""));
-      const answer = await putJob(job, "/dispatch", {
-        Meta,
-        Payload: btoa(Array.from(bytes, (it) => String.fromCharCode(it)).join("")),
-      });
+      const body = { Meta, Payload: btoa(Array.from(bytes, (it) => String.fromCharCode(it)).join("")) };
+      const idempotency_token = tokens.get(JSON.stringify(body)) ?? randomKey();
+      tokens.set(JSON.stringify(body), idempotency_token);
+      const answer = await put(route(job, "/dispatch"), body, { namespace: job.Namespace, idempotency_token });
       navigate(jobLink({ ID: answer.DispatchedJobID, Namespace: job.Namespace }));
     },
   });

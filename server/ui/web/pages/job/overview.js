@@ -74,7 +74,7 @@ function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }
   const canEvaluate =
     !isTemplate(job) &&
     Summary.Code !== "awaits_restart" &&
-    !command?.includes("alloc stop") &&
+    Summary.Remedy !== "stop_allocation" &&
     !groups?.some(needsRetry);
   const retry = hasFailedDeployment ? (
     <Action onClick={() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job</Action>
@@ -83,7 +83,7 @@ function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }
   );
   const actions = (
     <>
-      <Remedy job={job} cause={Cause} command={groups?.some(needsRetry) ? "" : Summary.Command} />
+      <Remedy job={job} cause={Cause} canRetry={Summary.Remedy === "retry_job" && !groups?.some(needsRetry)} />
       {Cause && (
         <>
           {Cause.Task && (

@@ -57,8 +57,8 @@ const raiseMemory = (job, cause, memory) =>
     run: (form) => setMemory(job, cause, Number(form.get("memory"))),
   });
 
-/** @param {{job: JobKey, cause?: Cause | null, command: string, small?: boolean}} props */
-export default function Remedy({ job, cause, command, small }) {
+/** @param {{job: JobKey, cause?: Cause | null, canRetry: boolean, small?: boolean}} props */
+export default function Remedy({ job, cause, canRetry, small }) {
   if (cause?.MissingVariable && !settings.readOnly) {
     const href = link(["variables", "new"], { path: cause.MissingVariable, namespace: job.Namespace });
     return (
@@ -76,7 +76,7 @@ export default function Remedy({ job, cause, command, small }) {
     );
   }
   return (
-    command.startsWith("orch job retry") && (
+    canRetry && (
       <Action kind="primary" small={small} onClick={() => retry(job, [])}>
         Retry
       </Action>

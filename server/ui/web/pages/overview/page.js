@@ -38,8 +38,8 @@ function ProblemRow({ problem }) {
         {problem.Command && !isJob && <Command text={problem.Command} />}
       </div>
       <div class="row">
-        {isJob && <Remedy small job={problem} cause={problem.Cause} command={problem.Command} />}
-        {Kind === "deployment" && problem.Command.includes("promote") && (
+        {isJob && <Remedy small job={problem} cause={problem.Cause} canRetry={problem.Remedy === "retry_job"} />}
+        {problem.Remedy === "promote_deployment" && (
           <Action small label={`Promote ${name}`} onClick={promote}>
             Promote
           </Action>
