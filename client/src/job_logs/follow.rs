@@ -115,7 +115,7 @@ impl Follower {
         (self.is_skipping, self.unfinished_bytes, self.idle_ticks) = (false, 0, 0);
     }
 
-    /// Reads a chunk, and returns where it ends. The end of a rotated file ends a line.
+    /// Reads a chunk, and returns where it ends. A line also ends with a rotated file, and with its allocation.
     fn read(
         &mut self,
         file: &LogFile,
@@ -129,9 +129,10 @@ impl Follower {
         let times = file.times(start, end);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             let text = piece.strip_suffix(b"\n").unwrap_or(piece);
-            let has_end = text.len() < piece.len() || (is_rotated && end == file.size);
-            let is_complete = has_end || self.is_skipping || piece.len() > MAX_LINE_BYTES;
             let has_paused = self.idle_ticks >= PARTIAL_LINE_TICKS && end == self.size;
+            let is_last_output = has_paused && self.ended_ticks >= PARTIAL_LINE_TICKS;
+            let has_end = text.len() < piece.len() || (is_rotated && end == file.size) || is_last_output;
+            let is_complete = has_end || self.is_skipping || piece.len() > MAX_LINE_BYTES;
             if !is_complete && (!has_paused || piece.len() == self.unfinished_bytes) {
                 break;
             }

@@ -162,9 +162,11 @@ fn a_followed_line_waits_for_its_end_but_not_forever() {
     assert_eq!(shown(log.poll()), ["1 begun"]);
     assert_eq!(shown((0..PARTIAL_LINE_TICKS).flat_map(|_| log.poll()).collect()), ["3 prompt"]);
     assert_eq!(log.poll(), [], "it is sent again only when it has grown");
-    node.write(&alloc, OUT, Some(4), ": yes\nlast\n");
+    node.write(&alloc, OUT, Some(4), ": yes\nlast");
     node.logs.registry.remove(alloc.id);
-    assert_eq!(shown((0..PARTIAL_LINE_TICKS + 2).flat_map(|_| log.poll()).collect()), ["3 prompt: yes", "4 last"]);
+    let rest: Vec<_> = (0..PARTIAL_LINE_TICKS + 2).flat_map(|_| log.poll()).collect();
+    assert!(rest.iter().all(|line| !line.line.unfinished), "the end of the allocation ends its last line");
+    assert_eq!(shown(rest), ["3 prompt: yes", "4 last"]);
     assert!(log.followed.is_empty());
 }
 

@@ -258,8 +258,12 @@ browse("pages say so if nodes do not answer", async (page) => {
   assert(await page.getByText("connection reset").first().isHidden());
   await page.getByText("What the agent says").click();
   await see(page, "node n12 does not answer: connection reset");
-  live = '{"ReturnedNode": "n2"}\n';
+  live = '{"ReturnedNode": "n2"}\n{"Allocation": "a", "Task": "t", "Stream": "stdout", "Text": "late"}\n';
   await see(page, "3 nodes do not answer: n3, n4, n12.");
+  assert.match(
+    await download(page),
+    /^(# orch: node n(3|4|12) does not answer.*\n){3}(# orch: .*\n)?- a t stdout late\n/,
+  );
 
   const [{ ID }] = (await api("/job/shop/allocations")).filter(
     (/** @type {AllocListStub} */ it) => it.ClientStatus === "running",

@@ -129,11 +129,10 @@ impl Printer<'_> {
             self.print(job, line, &mut numbers).await?;
         }
         drop(past);
-        while let Some(new) = log.next().await? {
-            // The services write between each other's lines, so the rest of a line gets a line of its own.
-            let text = new.addition().to_owned();
-            if new.known_bytes == 0 || !text.is_empty() {
-                self.print(job, &JobLogLine { text, ..new.line }, &mut numbers).await?;
+        while let Some(line) = log.next().await? {
+            // It comes again with its end.
+            if !line.unfinished {
+                self.print(job, &line, &mut numbers).await?;
             }
         }
         Ok(())

@@ -1,6 +1,5 @@
-//! Reads the merged log of a job, each byte once. A followed log goes on after a lost connection.
+//! Reads the merged log of a job. A followed log goes on after a lost connection.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orch_api::Time;
@@ -22,28 +21,12 @@ pub(crate) struct PastLines {
     pub(crate) errors: Vec<JobLogLine>,
 }
 
-/// A line or an error.
-pub(crate) struct NewLine {
-    pub(crate) line: JobLogLine,
-    /// The bytes of its text that came before, while the line had no end yet.
-    pub(crate) known_bytes: usize,
-}
-
-impl NewLine {
-    /// The part of the text that has not come before.
-    pub(crate) fn addition(&self) -> &str {
-        &self.line.text[self.known_bytes..]
-    }
-}
-
 pub(crate) struct LogReader {
     client: Client,
     job: String,
     options: JobLogOptions,
     stream: JobLogLines,
     cursor: LogCursor,
-    /// The text of each line without an end, by the key of its stream.
-    unfinished: BTreeMap<String, String>,
 }
 
 impl LogReader {
@@ -60,11 +43,11 @@ impl LogReader {
             cursor.since = past.lines.first().map_or_else(|| Time(now()), |oldest| oldest.time);
         }
         let (client, job) = (client.clone(), job.to_owned());
-        Ok((Self { client, job, options, stream, cursor, unfinished: BTreeMap::new() }, past))
+        Ok((Self { client, job, options, stream, cursor }, past))
     }
 
     /// The next line or error; `None` unless the log is followed.
-    pub(crate) async fn next(&mut self) -> Result<Option<NewLine>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<JobLogLine>, Error> {
         while self.options.follow {
             let Ok(Ok(Some(line))) = timeout(SILENCE, self.stream.next()).await else {
                 self.reconnect().await?;
@@ -74,20 +57,10 @@ impl LogReader {
                 terminal::err(format!("orch: node {} answers again", line.returned_node));
             } else if !line.is_heartbeat() {
                 self.cursor.advance(&line);
-                let known_bytes = self.known_bytes(&line);
-                return Ok(Some(NewLine { line, known_bytes }));
+                return Ok(Some(line));
             }
         }
         Ok(None)
-    }
-
-    fn known_bytes(&mut self, line: &JobLogLine) -> usize {
-        let known = if line.unfinished {
-            self.unfinished.insert(line.stream_key(), line.text.clone())
-        } else {
-            self.unfinished.remove(&line.stream_key())
-        };
-        known.filter(|known| line.text.starts_with(known)).map_or(0, |known| known.len())
     }
 
     async fn reconnect(&mut self) -> Result<(), Error> {

@@ -25,9 +25,16 @@ const TONES = { loading: "busy", live: "good", disconnected: "warn" };
 const asText = ({ time, alloc, task, stream, text }) =>
   `${time ? new Date(time / 1000).toISOString() : "-"} ${short(alloc)} ${task} ${stream} ${text}\n`;
 
-/** @param {{missing: Map<string, import("../../core/api_types.js").JobLogLine>}} props */
-function Missing({ missing }) {
-  const reports = [...missing.values()];
+/** @param {LogFeed} feed The head of a download, which must not look complete if it is not. */
+function gapsAsText(feed) {
+  const gaps = [...feed.missing.values()].map((it) => `${short(it.Allocation ?? "")} ${it.Error}`.trim());
+  if (feed.isCut) gaps.push("older lines are left out");
+  if (feed.state === "disconnected") gaps.push("newer lines are missing, because the agent does not answer");
+  return gaps.map((gap) => `# orch: ${gap}\n`).join("");
+}
+
+/** @param {{reports: import("../../core/api_types.js").JobLogLine[]}} props */
+function Missing({ reports }) {
   const all = [...new Set(reports.map((it) => it.Error))];
   const silent = [...new Set(reports.flatMap((it) => it.SilentNode || []))].sort(compareNames);
   const more = silent.length > MAX_NAMED_NODES ? ` and ${number(silent.length - MAX_NAMED_NODES)} more` : "";
@@ -148,6 +155,7 @@ export function LogView({ job, alloc, task, tasks = [] }) {
   const instanceWidth = Math.min(Math.max(8, ...[...instances.values()].map((name) => name.length)), 16);
   const download = () =>
     saveFile(`${[job.ID, short(chosen.alloc), chosen.task].filter(Boolean).join("-")}.log`, [
+      gapsAsText(feed),
       lines.map(asText).join(""),
     ]);
 
@@ -168,7 +176,7 @@ export function LogView({ job, alloc, task, tasks = [] }) {
         </div>
       )}
       {feed.error && ![0, 404].includes(feed.error.status) && <Failure error={feed.error} what="the log" />}
-      <Missing missing={feed.missing} />
+      <Missing reports={[...feed.missing.values()]} />
       {feed.isCut && param("since") && (
         <Notice tone="warn" title={`This range has more lines than the last ${number(feed.lines.length)}`}>
           <p>Search for a text, or choose an allocation. The files of an allocation have all its lines.</p>
