@@ -103,7 +103,7 @@ pub(super) async fn recorded(
         Subject::Job(job) => ("job", job.job_id.to_string()),
         Subject::Service(service) => ("standalone service", service.name.to_string()),
     };
-    let verb = if *cause == PRUNE { "Stop" } else { "Register" };
+    let verb = if *cause == PRUNE { "Stop" } else { "Deploy and run" };
     let details = [
         ("action".to_owned(), json!({ "text": format!("{verb} a {kind}"), "subject": name, "read_only": false })),
         ("decision".to_owned(), json!({ "allowed": true, "by": by })),

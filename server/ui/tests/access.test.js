@@ -332,7 +332,7 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
 
   await follow(page, "Audit log");
   await page
-    .getByRole("row", { name: /Bootstrap Token Create or update a namespace apps PUT \/v1\/namespace\/apps done, 200/ })
+    .getByRole("row", { name: /Bootstrap Token Create or update a namespace: apps done, 200/ })
     .first()
     .waitFor();
   await page

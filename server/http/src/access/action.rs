@@ -31,6 +31,12 @@ impl KnownAction {
         *self.0.lock() = Some(Action { text, subject: String::new(), read_only });
     }
 
+    pub(crate) fn set_text(&self, text: &str) {
+        if let Some(action) = &mut *self.0.lock() {
+            text.clone_into(&mut action.text);
+        }
+    }
+
     pub(crate) fn set_subject(&self, subject: &str) {
         if let Some(action) = &mut *self.0.lock() {
             action.subject = subject.chars().take(MAX_SUBJECT).collect();

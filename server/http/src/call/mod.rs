@@ -193,6 +193,13 @@ impl Call {
         self.request.lock().extensions().get().cloned()
     }
 
+    /// Tells the audit log what the request does, where its route can do several things.
+    pub(crate) fn note_action(&self, text: &str) {
+        if let Some(action) = self.extension::<KnownAction>() {
+            action.set_text(text);
+        }
+    }
+
     /// Tells the audit log the name of what the request changes, where its path does not.
     pub(crate) fn note_subject(&self, name: &str) {
         if let Some(action) = self.extension::<KnownAction>() {

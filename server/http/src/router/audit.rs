@@ -107,8 +107,8 @@ pub(super) async fn attribute(
     let forwarded = Attribution::take(response.headers_mut());
     let of_other = forwarded.as_ref().and_then(|forwarded| forwarded.action.clone());
     let action = match (action.get(), of_other) {
-        // The agent that has read the body may know the subject.
-        (Some(own), Some(other)) if own.subject.is_empty() => Some(Action { subject: other.subject, ..own }),
+        // The agent that has read the body may know more.
+        (Some(own), Some(other)) if own.subject.is_empty() => Some(Action { read_only: own.read_only, ..other }),
         (own, other) => own.or(other),
     };
     let sender = match (caller.0.get(), forwarded) {

@@ -169,6 +169,7 @@ async fn pause(mut call: Call, id: String) -> Result<Response, Error> {
     let deployment = parse(&id)?;
     let request: DeploymentPauseRequest = call.json().await?;
     same(&request.deployment_id, deployment)?;
+    call.note_action(if request.pause { "Pause a deployment" } else { "Resume a deployment" });
     let wanted = if request.pause { DeploymentChange::Pause } else { DeploymentChange::Resume };
     change(&call, deployment, wanted).await
 }

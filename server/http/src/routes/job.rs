@@ -92,6 +92,7 @@ async fn deregister(mut call: Call, id: String) -> Result<Response, Error> {
     let namespace = call.params.namespace();
     // `deregister-job` only permits to stop jobs.
     if purge {
+        call.note_action("Stop and purge a job");
         call.require(namespace.as_str(), &[Capability::SubmitJob, Capability::PurgeJob])?;
     }
     let command = commands::DeregisterJob {

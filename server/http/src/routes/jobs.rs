@@ -175,6 +175,7 @@ pub(crate) async fn register_one(call: Call, id: String) -> Result<Response, Err
 async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error> {
     let mut request: JobRegisterRequest = call.json().await?;
     let mut job = given(&call, request.job.take(), id.as_deref())?;
+    call.note_action("Deploy and run a job");
     call.note_subject(job.id.as_str());
     // Other regions get the job as it was sent, before admission fills in this region's values.
     let for_regions =

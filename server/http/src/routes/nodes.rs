@@ -136,6 +136,7 @@ async fn eligibility(mut call: Call, path_id: String) -> Result<Response, Error>
             )));
         }
     };
+    call.note_action(&format!("Make a node {}", request.eligibility));
     let command = commands::SetEligibility { node_id: id, eligibility };
     let written = call.write_evals(Command::SetEligibility(command)).await?;
     let response = NodeEligibilityResponse {
@@ -151,6 +152,7 @@ async fn drain(mut call: Call, path_id: String) -> Result<Response, Error> {
     let node_id: NodeId = ids::parse(&path_id, MISSING)?;
     let NodeDrainRequest { node_id: named, drain_spec, mark_eligible, meta } = call.json().await?;
     must_match(&named, &path_id)?;
+    call.note_action(if drain_spec.is_some() { "Drain a node" } else { "Cancel the drain of a node" });
     let command = commands::SetDrain { node_id, drain: drain_spec.map(drain_request), mark_eligible, meta };
     let written = call.write_evals(Command::SetDrain(command)).await?;
     let response = NodeDrainResponse {

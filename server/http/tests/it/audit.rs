@@ -183,7 +183,7 @@ async fn a_search_finds_a_change_by_verb_and_name_in_rotated_files_and_page_by_p
     let path = dir.path().join("audit.log");
     let node = servers.state().nodes().next().unwrap().clone();
     let open = router_of(agent(Some(servers), None, None), &path, Vec::new());
-    ask(&open, "DELETE", "/v1/job/web", "", "").await;
+    ask(&open, "DELETE", "/v1/job/web?purge=true", "", "").await;
     fs::rename(&path, dir.path().join("audit-1.log")).unwrap();
     let new_job =
         r#"{"Job": {"ID": "shop", "TaskGroups": [{"Name": "a", "Tasks": [{"Name": "a", "Driver": "mock_driver"}]}]}}"#;
@@ -197,7 +197,7 @@ async fn a_search_finds_a_change_by_verb_and_name_in_rotated_files_and_page_by_p
     };
     let name = &node.described.name;
     assert_eq!(search("").await, (json!([name, "shop", "web"]), Value::Null));
-    for (words, subject) in [("STOP+web", "web"), ("register+shop", "shop"), (&format!("drain+{name}"), name)] {
+    for (words, subject) in [("PURGE+web", "web"), ("deploy+shop", "shop"), (&format!("cancel+drain+{name}"), name)] {
         assert_eq!(search(&format!("search={words}")).await.0, json!([subject]), "{words}");
     }
     let (first, next) = search("tail=2").await;

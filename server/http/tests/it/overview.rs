@@ -36,7 +36,7 @@ async fn a_cluster_without_problems_shows_its_nodes() {
     for number in [1, 2] {
         servers.report(number, ClientStatus::Running, None);
     }
-    let tile = |number| json!({ "ID": uuid(number), "JobID": "web", "Namespace": "default", "Status": "running", "MemoryMB": 100 });
+    let tile = |number| json!({ "ID": uuid(number), "JobID": "web", "Group": "web", "Namespace": "default", "Status": "running", "MemoryMB": 100 });
     let node = json!({
         "ID": uuid(2), "Name": "node-1", "Datacenter": "dc1", "NodePool": "default", "Status": "ready",
         "Draining": false, "Eligible": true, "Version": "0.4.0", "Address": "", "CPU": 4000, "MemoryMB": 8192,

@@ -40,7 +40,7 @@ async fn usage_is_summed_by_job_and_node_without_the_nodes_that_do_not_answer() 
     let usage = async |query: &str| get(&router, &format!("/v1/orch/usage?{query}")).await.json();
     assert_eq!(usage("").await, json!([{ "ID": "web", "Namespace": "default", "CPU": 300, "MemoryMB": 3 }]));
     assert_eq!(usage("job=other").await, json!([]));
-    let of_node = |number, cpu| json!({ "ID": node(number), "Namespace": "", "CPU": cpu, "MemoryMB": 2 });
+    let of_node = |number, cpu| json!({ "ID": node(number), "Namespace": "", "CPU": cpu, "MemoryMB": 2, "DiskMB": 100, "DiskFreeMB": 40 });
     assert_eq!(usage("by=node").await, json!([of_node(1, 100), of_node(2, 200)]));
     assert_eq!(
         usage(&format!("by=allocation&alloc={}&alloc={}", alloc_id(2), alloc_id(3))).await,

@@ -23,6 +23,7 @@ const WITHOUT_EFFECT: &[(&str, u16)] = &[
     ("GET /v1/orch/job/{job_id}/autoscaling", 200),
     ("GET /v1/orch/job/{job_id}/changes", 200),
     ("PUT /v1/validate/job", 200),
+    ("PUT /v1/orch/job-text-errors", 200),
     // The variable of the victim has no certificate.
     ("GET /v1/orch/certificate/{path}", 400),
     // They need a second region.

@@ -39,17 +39,33 @@ const request = ({ Action, Subject, Operation, Endpoint, Namespace, times = 1 })
         <span class="tag">last of {number(times)} refused reads</span>{" "}
       </>
     )}
-    {Action} {Subject && <strong>{Subject}</strong>} {Namespace && namespaceTag(Namespace)}{" "}
-    <code class="muted">
-      {Operation} {Endpoint}
-    </code>
+    <span title={`${Operation} ${Endpoint}`}>
+      {Subject ? (
+        <>
+          {Action}: <strong>{Subject}</strong>
+        </>
+      ) : (
+        <>
+          {Action}{" "}
+          <code>
+            {Operation} {Endpoint}
+          </code>
+        </>
+      )}
+    </span>{" "}
+    {Namespace && namespaceTag(Namespace)}
   </>
 );
 
 /** @type {import("../../parts/list.js").Column<Entry>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => <Time at={it.Time} /> },
-  { title: "Who", cell: (it) => <span title={it.Accessor}>{it.Token || short(it.Accessor) || "no token"}</span> },
+  {
+    title: "Who",
+    cell: (it) => (
+      <span title={it.Accessor}>{it.Token || short(it.Accessor) || (it.Address ? "no token" : it.By)}</span>
+    ),
+  },
   { title: "Request", kind: "wide wrap", cell: request },
   {
     title: "Outcome",
