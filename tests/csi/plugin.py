@@ -74,13 +74,15 @@ def copy(source: Path, target: Path) -> None:
 
 
 def take_away(directory: Path) -> None:
-    """Acts like a disk that is pulled out: its users die, and nothing that its old mounts write reaches it."""
+    """Acts like a disk that is pulled out: its users die, and its old mounts refuse each write."""
     files = {(it.st_dev, it.st_ino) for it in map(Path.lstat, [directory, *directory.rglob("*")])}
     for link in [*Path("/proc").glob("[0-9]*/cwd"), *Path("/proc").glob("[0-9]*/fd/*")]:
         with suppress(OSError):
             if ((found := link.stat()).st_dev, found.st_ino) in files:
                 os.kill(int(link.parts[2]), signal.SIGKILL)
-    copy(directory.rename(f"{directory}.{time.time_ns()}"), directory)
+    pulled = directory.rename(f"{directory}.{time.time_ns()}")
+    copy(pulled, directory)
+    shutil.rmtree(pulled, ignore_errors=True)
 
 
 def capabilities(*numbers: int) -> Any:
