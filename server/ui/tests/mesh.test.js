@@ -76,6 +76,12 @@ browse("intentions are created, replaced only on request, and deleted", async (p
     await button(page, "Create").click();
   };
   await page.goto("mesh/intentions");
+  await button(page, "Create an intention").click();
+  await page.getByRole("textbox", { name: "Caller" }).fill("mistyped");
+  await page.getByRole("textbox", { name: "Callee" }).fill("db");
+  await button(page, "Create").click();
+  await page.getByRole("dialog").getByText("No group in the mesh is named default/mistyped").waitFor();
+  await button(page, "Close").click();
   await create("deny");
   await page.getByRole("row", { name: "* db deny on 80, 443 <i>no web</i>" }).waitFor();
   await inspect(page, "intentions");
@@ -85,7 +91,7 @@ browse("intentions are created, replaced only on request, and deleted", async (p
   await page.getByRole("checkbox", { name: "Replace" }).check();
   await button(page, "Create").click();
   await page.getByRole("row", { name: "* db allow on 80, 443" }).waitFor();
-  for (const pair of ["* → db on 80, 443", `${CALLER} → db`]) {
+  for (const pair of ["mistyped → db", "* → db on 80, 443", `${CALLER} → db`]) {
     await button(page, `Delete ${pair}`).click();
     await button(page, "Delete").click();
   }

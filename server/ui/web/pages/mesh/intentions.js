@@ -2,7 +2,7 @@
 import { namespace, ownNamespace } from "../../core/address.js";
 import { get, put, remove } from "../../core/api.js";
 import { useRead } from "../../core/read.js";
-import { Action, Command, Empty, Failure, loaded, State } from "../../parts/basics.js";
+import { Action, Command, Empty, Failure, loaded, Notice, State } from "../../parts/basics.js";
 import { ask, note } from "../../parts/dialog.js";
 import { entered, Field } from "../../parts/form.js";
 import { FilterLine, Table } from "../../parts/list.js";
@@ -36,6 +36,35 @@ const paramsOf = (it) => ({
 });
 
 /**
+ * Says what now holds for a pair: its names may belong to no group, and an intention with ports or for another name of
+ * the same group may win.
+ * @type {(intention: Pair & Pick<Intention, "Ports">, done: string) => Promise<void>}
+ */
+async function tellEffect(intention, done) {
+  const [verdict, stored] = await Promise.all([
+    get("/intentions/check", { ...paramsOf(intention), port: intention.Ports?.[0] }).catch(() => null),
+    get("/intentions", { namespace: intention.Destination.Namespace }).catch(() => []),
+  ]);
+  const unknown = verdict?.UnknownNames?.map(fullName).join(" or ");
+  if (unknown) {
+    return ask({
+      title: `${done}, without effect so far`,
+      body: (
+        <Notice tone="warn" title={`No group in the mesh is named ${unknown}`}>
+          <p>If that is a typing error, delete the intention.</p>
+        </Notice>
+      ),
+    });
+  }
+  const ofPair = stored.filter((it) => pairKey(it) === pairKey(intention));
+  const hasPorts = ofPair.length > 1;
+  const effect = hasPorts
+    ? `This pair has: ${ofPair.map((it) => it.Action + (onPorts(it) || " on other ports")).join("; ")}`
+    : verdict?.Reason && `Calls are ${verdict.Reason}`;
+  note([done, effect].filter(Boolean).join(". "));
+}
+
+/**
  * Writes the intention for all ports of a pair, without a dialog.
  * @param {Pair & Pick<Intention, "Action" | "Description">} intention
  */
@@ -48,9 +77,7 @@ export async function decide(intention) {
       body: <Failure error={error} />,
     });
   }
-  // An intention for another name of the same group may still win.
-  const verdict = await get("/intentions/check", paramsOf(intention)).catch(() => null);
-  note(`Intention saved. ${verdict?.Reason ? `Calls are ${verdict.Reason}` : ""}`);
+  void tellEffect(intention, "Intention saved");
 }
 
 /** @type {(text: string, namespace: string) => MeshName} Reads `NAME` or `NAMESPACE/NAME`. The ID in `job:ID` may have a slash. */
@@ -61,13 +88,14 @@ function parseName(text, namespace) {
 
 /**
  * The API refuses to change the action of an intention, but replaces its description.
- * @type {(stored: Intention[], wanted: Pair & Pick<Intention, "Action" | "Description" | "Ports">) => void}
+ * @type {(stored: Intention[], wanted: Pair & Pick<Intention, "Action" | "Description" | "Ports">) => boolean} Whether an equal one exists.
  */
 function refuseToReplace(stored, wanted) {
   const portsOf = (/** @type {Pick<Intention, "Ports">} */ it) => [...new Set(it.Ports)].sort().join();
   const other = stored.find((it) => pairKey(it) === pairKey(wanted) && portsOf(it) === portsOf(wanted));
   if (other && (other.Action !== wanted.Action || (other.Description ?? "") !== wanted.Description))
     throw new Error(`An intention for this pair and these ports exists already: ${other.Action}`);
+  return !!other;
 }
 
 export function createIntention() {
@@ -104,9 +132,9 @@ export function createIntention() {
         Description: entered(form, "description"),
       };
       const params = { namespace: intention.Destination.Namespace };
-      if (!form.has("replace")) refuseToReplace(await get("/intentions", params), intention);
+      const exists = !form.has("replace") && refuseToReplace(await get("/intentions", params), intention);
       await put("/intentions", intention, { ...params, replace: form.has("replace") });
-      return "Intention created";
+      await tellEffect(intention, exists ? "This intention exists" : "Intention created");
     },
   });
 }
