@@ -113,7 +113,7 @@ function state({ Name, Namespace, MutedUntil, DeliveredAt, Error: error }) {
       <>
         <State of="muted" />{" "}
         <span class="muted">
-          ends <Time at={MutedUntil} />
+          (ends <Time at={MutedUntil} />)
         </span>
       </>
     );

@@ -285,7 +285,7 @@ function VolumeList() {
     { title: "Created", kind: "minor", cell: (it) => <Time at={it.CreateTime} /> },
   ];
   const empty = (
-    <Empty title="No volumes">
+    <Empty title="No host volumes">
       <p>
         A volume is a directory of a node whose data outlives allocations. Those in a node's configuration are on the
         page of that node.

@@ -96,7 +96,7 @@ export function Time({ at }) {
 /** @param {{text: string}} props A sentence of the agent. Its times become relative, and its words in backticks code. */
 export const Sentence = ({ text }) =>
   withShortIds(text)
-    .replace(/^./, (first) => first.toUpperCase())
+    .replace(/^[a-z](?=[a-z]*(\s|$))/, (first) => first.toUpperCase())
     .replace(/, until (?=\d{4}-)/, ", ends ")
     .split(/(\d{4}-\d\d-\d\dT[\d:.]+Z|`[^`]+`)/)
     .map((part, index) =>

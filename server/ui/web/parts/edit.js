@@ -1,5 +1,5 @@
 // Saving a form. Only the user's changes are written, over the version that was read last; a new object replaces none.
-import { codeOf } from "../core/api.js";
+import { ApiError, codeOf } from "../core/api.js";
 import { changedKeys, merge, withValue } from "../core/merge.js";
 import { signal } from "../lib/core.js";
 import { ask } from "./dialog.js";
@@ -27,14 +27,14 @@ const MAX_SHOWN_CHARACTERS = 2000;
 /** @type {<Stored>(it: Editable<Stored>) => Promise<Stored | undefined>} */
 const readIfExists = (it) => it.read().catch((error) => (error.status === 404 ? undefined : Promise.reject(error)));
 
-/** @type {<Stored>(it: Editable<Stored>, values: Values) => Promise<void>} */
-async function create(it, values) {
+/** @type {<Stored>(it: Editable<Stored>, values: Values, wasUnanswered?: boolean) => Promise<void>} */
+async function create(it, values, wasUnanswered) {
   try {
     await it.write(values);
   } catch (error) {
     if (codeOf(error) !== "conflict") throw error;
     // An earlier attempt may have created it. The token may lack the right to read it.
-    const stored = await it.read().catch(() => undefined);
+    const stored = wasUnanswered && (await it.read().catch(() => undefined));
     if (stored && !changedKeys(it.valuesOf(stored), values).length) return;
     throw new Error(`${it.name} exists already: choose another name, or edit that one`);
   }
@@ -140,6 +140,7 @@ function Choices({ saving: { editable, conflicts, isDeleted } }) {
  */
 export function askToSave(question, { editable, base, mine, done }) {
   const saving = base && new Saving(editable(new FormData()), base);
+  let wasUnanswered = false;
   ask({
     ...question,
     body: (
@@ -149,7 +150,12 @@ export function askToSave(question, { editable, base, mine, done }) {
       </>
     ),
     run: async (form) => {
-      await (saving ? saving.save(mine(form), form) : create(editable(form), mine(form)));
+      try {
+        await (saving ? saving.save(mine(form), form) : create(editable(form), mine(form), wasUnanswered));
+      } catch (error) {
+        wasUnanswered ||= error instanceof ApiError && (error.status === 0 || error.status >= 500);
+        throw error;
+      }
       return done();
     },
   });

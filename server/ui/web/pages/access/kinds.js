@@ -169,7 +169,7 @@ const policies = {
   },
   isNamed: true,
   afterChange: "Tokens and roles that name this policy get its rules.",
-  afterDelete: "Tokens and roles with this policy lose what it permits.",
+  afterDelete: "Tokens, roles, sources and applications with this policy lose what it permits.",
 };
 
 /** @type {Kind<AclRole>} */

@@ -53,9 +53,11 @@ async function leaveForProvider(AuthMethodName, remember) {
   const ClientNonce = crypto.getRandomValues(new Uint32Array(6)).join("-");
   const { AuthURL } = await anonymously("/acl/oidc/auth-url", { AuthMethodName, ClientNonce, RedirectURI });
   if (!externalLink(AuthURL)) throw new Error("The provider's address is not one of HTTP");
+  // This form also stands in place of a page that needs a token.
+  const back = param("back") || (RedirectURI.endsWith(location.pathname) ? "" : location.pathname + location.search);
   tabStorage.setItem(
     BEGUN_LOGIN,
-    JSON.stringify({ AuthMethodName, ClientNonce, remember, back: param("back"), region: region.value }),
+    JSON.stringify({ AuthMethodName, ClientNonce, remember, back, region: region.value }),
   );
   location.assign(AuthURL);
 }

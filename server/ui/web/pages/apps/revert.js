@@ -28,7 +28,7 @@ async function sendRevert(app, target, { isConfirmed }) {
   if (!change.Changed) return `${app.Name} is as in revision ${target.Number} already`;
   noteOutcome(async () => {
     const now = await get(path("/app/{name}", app.Name), { namespace: app.Namespace, kind: app.Kind });
-    const text = `${app.Name} has the jobs of revision ${target.Number}, and is ${now.Status}`;
+    const text = `${app.Name} has the jobs of revision ${target.Number}: ${now.Status}`;
     return { text, isSettled: now.Status !== "progressing" };
   });
   return change.Warnings.join(". ");

@@ -1,5 +1,6 @@
 // The dialogs that change a job or its deployment.
 import { jobLink, link, navigate } from "../../core/address.js";
+import { useAnswer } from "../../core/answer.js";
 import { get, json, path, put, randomKey, remove, request } from "../../core/api.js";
 import { count, short } from "../../core/format.js";
 import { signal, useEffect, useState } from "../../lib/core.js";
@@ -8,7 +9,7 @@ import { ask } from "../../parts/dialog.js";
 import { askToSave } from "../../parts/edit.js";
 import { OwnedByGit } from "../sources/parts.js";
 import { byName, exactJob, getJob, planJob, putJob, route, sourceOf } from "./api.js";
-import { noteStop, noteVerdict } from "./outcome.js";
+import { noteStop, noteVerdict, outOfReach } from "./outcome.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {JobKey} from "../../core/address.js" */
@@ -70,6 +71,24 @@ async function askAbout(title, jobs, statuses, question) {
   ask({ title, ...question(text, found, isCut) });
 }
 
+/** @param {{jobs: JobKey[]}} props */
+function OutOfReach({ jobs }) {
+  const { data } = useAnswer(() => outOfReach(jobs), "");
+  return data ? <Notice tone="warn" title={data} /> : null;
+}
+
+/** @param {{job: JobKey}} props */
+function ProvidesPlugin({ job }) {
+  const { data } = useAnswer(() => getJob(job, ""), "");
+  const plugin = data?.TaskGroups.flatMap((group) => group.Tasks).find((task) => task.CSIPluginConfig)?.CSIPluginConfig;
+  if (!plugin) return null;
+  return (
+    <Notice tone="warn" title={`${job.ID} is the CSI plugin ${plugin.ID}`}>
+      <p>Without it, its volumes are neither mounted nor released.</p>
+    </Notice>
+  );
+}
+
 /** @param {JobKey[]} jobs */
 export const stop = (jobs) =>
   askAbout(`Stop ${named(jobs)}?`, jobs, "running|pending|unknown", (text) => ({
@@ -81,6 +100,10 @@ export const stop = (jobs) =>
             : "No allocation runs now. If the job has launched or dispatched runs, those go on."}
         </p>
         <p>A stopped job keeps its versions, and can be started again.</p>
+        <OutOfReach jobs={jobs} />
+        {jobs.slice(0, MAX_NAMED).map((job) => (
+          <ProvidesPlugin job={job} />
+        ))}
         {listed(jobs)}
         {jobs.slice(0, MAX_NAMED).map((job) => (
           <OwnedByGit job={job} />
@@ -107,6 +130,8 @@ export const purge = (job) =>
     body: (
       <>
         <p>This {text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p>
+        <OutOfReach jobs={[job]} />
+        <ProvidesPlugin job={job} />
         <OwnedByGit job={job} />
       </>
     ),
@@ -127,7 +152,8 @@ export const start = (job) =>
     body: (
       <p>
         This runs the job as it was when it was stopped:{" "}
-        {job.TaskGroups.map((it) => `${it.Count} × ${it.Name}`).join(", ")}.
+        {job.TaskGroups.map((it) => `${it.Count} × ${it.Name}`).join(", ")}
+        {job.Type.startsWith("sys") && " on each node"}.
       </p>
     ),
     action: "Start",
@@ -172,7 +198,18 @@ async function restartAllocation(job, id) {
 }
 
 /** @param {JobKey[]} jobs */
-export const restart = (jobs) =>
+export async function restart(jobs) {
+  // Of several jobs, one may still be deployed when its turn comes.
+  const deployment = jobs.length === 1 ? await getJob(jobs[0], "/deployment").catch(() => null) : null;
+  if (deployment?.Status !== "running") return askToRestart(jobs);
+  ask({
+    title: `${named(jobs)} is being deployed`,
+    body: <p>Wait for the end of its deployment, or fail it. Then it can be restarted.</p>,
+  });
+}
+
+/** @param {JobKey[]} jobs */
+const askToRestart = (jobs) =>
   askAbout(`Restart ${named(jobs)}?`, jobs, "running", (text, found, isCut) => {
     if (!text) return { body: <p>No allocation runs, so there is nothing to restart.</p> };
     if (isCut) {
@@ -205,6 +242,7 @@ export const restart = (jobs) =>
         <>
           <p>This restarts the tasks of {text}. Each allocation must run again before the next is restarted.</p>
           <p>Keep this dialog open: closing it leaves the remaining allocations as they are.</p>
+          <OutOfReach jobs={jobs} />
           {listed(jobs)}
           <Progress />
         </>

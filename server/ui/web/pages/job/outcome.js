@@ -23,13 +23,31 @@ export const noteVerdict = (job, evaluation) =>
     return { text, isSettled: Health !== "starting" && Health !== "deploying" };
   });
 
+/**
+ * The lost allocations whose nodes are still away, as the end of a sentence; empty if there are none.
+ * @param {JobKey[]} jobs
+ */
+export async function outOfReach(jobs) {
+  const params = { filter: 'ClientStatus == "lost"', task_states: "false", per_page: 1000 };
+  const lost = (await Promise.all(jobs.map((job) => getJob(job, "/allocations", params)))).flat();
+  if (!lost.length) return "";
+  // A token may lack the right to read nodes.
+  const absent = await get("/nodes", { filter: 'Status != "ready"' }).catch(() => undefined);
+  const away = lost.filter((it) => !absent || absent.some((node) => node.ID === it.NodeID));
+  const nodes = [...new Set(away.map((it) => it.NodeName))].slice(0, 3).join(", ");
+  return away.length ? `${count(away.length, "lost allocation")} may still run out of reach, on ${nodes}` : "";
+}
+
 /** @type {(jobs: JobKey[], name: string) => void} */
 export const noteStop = (jobs, name) =>
   noteOutcome(async () => {
     const params = { filter: 'ClientStatus matches "running|pending|unknown"', task_states: "false", per_page: 1000 };
     const lists = await Promise.all(jobs.map((job) => getJob(job, "/allocations", params)));
     const left = lists.flat().length;
-    if (!left) return { text: `Stopped ${name}`, isSettled: true };
+    if (!left) {
+      const away = await outOfReach(jobs);
+      return { text: away ? `Stopped ${name}, but ${away}` : `Stopped ${name}`, isSettled: true };
+    }
     return {
       text: `Stopping ${name}: ${count(left, "allocation has", "allocations have")} not ended`,
       isSettled: false,

@@ -4,14 +4,13 @@ import { path } from "../../core/api.js";
 import { bytes, count, duration, mebibytes, megahertz, millis } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, Sentence, State, Time } from "../../parts/basics.js";
-import { DiskBar } from "../../parts/cells.js";
 import { Table } from "../../parts/list.js";
 import { Pairs } from "../../parts/local_list.js";
 import { AllocationList } from "../allocation/list.js";
 import { jobOf } from "../allocation/state.js";
 import { AgentLog } from "../cluster/agent_log.js";
 import History from "../history.js";
-import { useUsage } from "../usage.js";
+import { diskBar, useUsage } from "../usage.js";
 import { cancelDrain, drain, setEligibility } from "./actions.js";
 import { Metadata } from "./metadata.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
@@ -111,7 +110,7 @@ function Summary({ node }) {
           ["Memory reserved", room && reservedMemory(room, used)],
           ["Used by allocations", used && `${megahertz(used.CPU)}, ${mebibytes(used.MemoryMB)}`],
           ["Used by the machine", stats && `${megahertz(stats.CPUTicksConsumed)}, ${bytes(stats.Memory.Used)}`],
-          ["Disk", stats && <DiskBar size={stats.AllocDirStats.Size} free={stats.AllocDirStats.Available} />],
+          ["Disk", used && diskBar(used)],
         ]}
       />
       {read.error && (
@@ -127,7 +126,7 @@ function Summary({ node }) {
         limits={{
           cpu: resources?.Cpu.CpuShares,
           memory: resources?.Memory.MemoryMB,
-          disk: stats && stats.AllocDirStats.Size / 2 ** 20,
+          disk: used?.DiskMB,
           name: "in all",
         }}
       />

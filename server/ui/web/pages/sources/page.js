@@ -41,7 +41,7 @@ const named = (jobs) =>
 const noteSync = ({ Name, Namespace }) =>
   noteOutcome(async () => {
     const { Pending, Status } = await get(path("/gitops/source/{name}", Name), { namespace: Namespace });
-    return { text: `${Name} is ${Pending ? "still being fetched" : Status}`, isSettled: !Pending };
+    return { text: Pending ? `${Name} is still being fetched` : `${Name}: ${Status}`, isSettled: !Pending };
   });
 
 /** @param {GitSource} source */

@@ -3,7 +3,7 @@ import { allocationLink, link, namespace, nodeLink } from "../../core/address.js
 import { path } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
-import { Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../../parts/basics.js";
+import { Command, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../../parts/basics.js";
 import { byId, jobAnchor, namespaceTag, tags } from "../../parts/cells.js";
 import { List, Table, wordsIn } from "../../parts/list.js";
 
@@ -65,6 +65,13 @@ export function CsiVolumePage({ ID, Namespace }) {
     <Page title={ID} crumbs={[["CSI volumes", link(["storage", "volumes", "csi"])]]}>
       {loaded(read, "the volume", (it) => (
         <>
+          {!it.Schedulable && (
+            <Notice tone="bad" title={`The plugin ${it.PluginID} does not run`}>
+              <p>
+                It lacks a healthy node or controller. Until its job runs, this volume is neither mounted nor released.
+              </p>
+            </Notice>
+          )}
           <Facts
             facts={[
               ["State", readiness(it)],
@@ -149,8 +156,22 @@ const PLUGINS = [
     ),
   },
   {
+    title: "State",
+    cell: (it) =>
+      it.NodesHealthy && (it.ControllersHealthy || !it.ControllerRequired) ? (
+        <State of="running" />
+      ) : (
+        <State of="not running" tone="bad" />
+      ),
+  },
+  {
     title: "Healthy controllers",
-    cell: (it) => (it.ControllerRequired ? `${it.ControllersHealthy} of ${it.ControllersExpected}` : "needs none"),
+    cell: (it) =>
+      !it.NodesExpected && !it.ControllersExpected
+        ? "–"
+        : it.ControllerRequired
+          ? `${it.ControllersHealthy} of ${it.ControllersExpected}`
+          : "needs none",
   },
   { title: "Healthy nodes", cell: (it) => `${it.NodesHealthy} of ${it.NodesExpected}` },
 ];

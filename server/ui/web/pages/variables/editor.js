@@ -57,6 +57,20 @@ async function write({ Path, Namespace }, values, over) {
   }
 }
 
+/** @param {{value: string, isShown: boolean}} props A value in a dialog, which covers the page's button for all values. */
+function Revealable({ value, isShown }) {
+  const [isRevealed, setRevealed] = useState(isShown);
+  if (isRevealed) return concealed(value, true);
+  return (
+    <>
+      {concealed(value, false)}{" "}
+      <button type="button" class="button small" onClick={() => setRevealed(true)}>
+        Show
+      </button>
+    </>
+  );
+}
+
 /** @type {(key: VariableKey, isShown: boolean) => Editable<Variable>} */
 const editable = (key, isShown) => ({
   name: `The variable ${key.Path}`,
@@ -64,7 +78,7 @@ const editable = (key, isShown) => ({
   valuesOf,
   write: (values, over) => write(key, values, over),
   label,
-  show: (name, value) => concealed(value, isShown || name === READERS),
+  show: (name, value) => <Revealable value={value} isShown={isShown || name === READERS} />,
   canReturn: true,
 });
 
