@@ -35,6 +35,8 @@ pub enum Severity {
     /// That of a Compose project or a pack.
     UnappliedRevision,
     UnavailableVolume,
+    /// An instance runs on another volume than the one that has its data.
+    SwitchedVolume,
     /// A deployment has failed, and the former version runs again.
     Revert,
     FailedNotifier,
@@ -80,6 +82,7 @@ impl Severity {
             Self::FailedSource => "SourceFailed",
             Self::UnappliedRevision => "RevisionNotApplied",
             Self::UnavailableVolume => "VolumeUnavailable",
+            Self::SwitchedVolume => "VolumeSwitched",
             Self::AbsentServer => "ServerAbsent",
             Self::UnhealthyDriver => "DriverUnhealthy",
             Self::Revert => "JobReverted",

@@ -120,10 +120,13 @@ fn a_drain_says_where_a_volume_has_gone_and_a_task_that_it_has_another() {
     site.writer_on(&site.cluster.clients[0]);
     site.cli().ok(["volume", "create", &site.file(&super::volume_file("data", &format!("node_id = {second:?}")))]);
 
+    site.cli().wait_shown(&["node", "drain", "-enable", "-dry-run", &first], &["onto another volume \"data\""]);
     let drain = site.cli().ok(["node", "drain", "-enable", "-yes", &first]);
     assert!(drain.contains(&format!("Volume \"unused\" has moved to node {second}")), "{drain}");
     let replacement = site.cluster.api().allocs("db").unwrap().into_iter().find(|alloc| alloc.node_id == second);
     site.cli().wait_shown(&["alloc", "status", &replacement.unwrap().id], &["Starting on another volume \"data\""]);
+    let overview = site.cluster.api().get_text("/v1/orch/overview").unwrap();
+    assert!(overview.contains("VolumeSwitched"), "{overview}");
 }
 
 #[test]

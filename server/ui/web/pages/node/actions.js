@@ -57,6 +57,14 @@ async function putEach(nodes, route, body) {
     throw new Error(`Done, except for:\n${failed.map(({ error, name }) => `${name}: ${error.message}`).join("\n")}`);
 }
 
+const IS_ABSENT = 'Status != "ready"';
+
+/** @type {(nodes: NamedNode[], filter: string) => Promise<NamedNode[]>} */
+async function nodesWhere(nodes, filter) {
+  const found = await get("/nodes", { filter });
+  return nodes.filter((node) => found.some((it) => it.ID === node.ID));
+}
+
 /** @param {DrainMove} move */
 const isStuck = (move) => move.Outcome === "no_room";
 
@@ -64,6 +72,7 @@ const isStuck = (move) => move.Outcome === "no_room";
 const MOVES = [
   {
     title: "Job and group",
+    kind: "wrap",
     cell: (it) => (
       <>
         {it.JobID} <span class="muted">{it.Group}</span> {namespaceTag(it.Namespace)}
@@ -113,6 +122,11 @@ function Preview({ node, body, all }) {
               <Notice tone="bad" title={`This counts on ${named(closing)}, which you also drain`} />
             )}
             {stuck > 0 && <Notice tone="bad" title={`No other node can take ${count(stuck, "allocation")}`} />}
+            {Moves.filter((it) => it.LeavesData).map((it) => (
+              <Notice tone="bad" title={`${it.JobID} would start without its data`}>
+                <p>Another node has a volume of the same name, and the job would take that one.</p>
+              </Notice>
+            ))}
             <Table
               label={`Allocations of ${node.Name}`}
               columns={MOVES}
@@ -134,10 +148,16 @@ function Preview({ node, body, all }) {
 function DrainForm({ nodes }) {
   const [seconds, setSeconds] = useState(DEADLINES[0][0]);
   const [keeps, setKeeps] = useState(false);
+  const { data: absent = [] } = useAnswer(() => nodesWhere(nodes, IS_ABSENT), "");
   return (
     <>
       <p>A draining node takes no new allocations, and those that it has move to other nodes.</p>
       {names(nodes)}
+      {absent.length > 0 && (
+        <Notice tone="warn" title={`No contact with ${named(absent)}`}>
+          <p>Tasks may still run there. A node stops them when it is back.</p>
+        </Notice>
+      )}
       <Field
         label="Deadline"
         name="deadline"
@@ -168,9 +188,10 @@ function DrainForm({ nodes }) {
 /** @param {NamedNode[]} nodes */
 const noteDrain = (nodes) =>
   noteOutcome(async () => {
-    const draining = await get("/nodes", { filter: "Drain == true" });
-    const left = nodes.filter((node) => draining.some((it) => it.ID === node.ID));
-    return { text: left.length ? `Draining ${named(left)}` : `Drained ${named(nodes)}`, isSettled: !left.length };
+    const [left, absent] = await Promise.all([nodesWhere(nodes, "Drain == true"), nodesWhere(nodes, IS_ABSENT)]);
+    if (left.length) return { text: `Draining ${named(left)}`, isSettled: false };
+    const text = absent.length ? `Tasks may still run on ${named(absent)}, out of reach` : `Drained ${named(nodes)}`;
+    return { text, isSettled: true };
   });
 
 /** @param {NamedNode[]} nodes */
