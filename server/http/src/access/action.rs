@@ -17,6 +17,7 @@ pub(crate) struct Action {
     /// The name of what it changes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) subject: String,
+    /// Whether a search for changes leaves it out.
     pub(crate) read_only: bool,
 }
 
@@ -34,6 +35,7 @@ impl KnownAction {
     pub(crate) fn set_text(&self, text: &str) {
         if let Some(action) = &mut *self.0.lock() {
             text.clone_into(&mut action.text);
+            action.read_only = false;
         }
     }
 

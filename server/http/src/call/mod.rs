@@ -193,7 +193,7 @@ impl Call {
         self.request.lock().extensions().get().cloned()
     }
 
-    /// Tells the audit log what the request does, where its route can do several things.
+    /// Tells the audit log what the request does, where its route can do several things. It then counts as a change.
     pub(crate) fn note_action(&self, text: &str) {
         if let Some(action) = self.extension::<KnownAction>() {
             action.set_text(text);

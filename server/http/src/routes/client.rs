@@ -308,6 +308,11 @@ async fn apply_metadata(mut call: Call) -> Result<Response, Error> {
     }
     // The body may name the node, so it was read here, and has to be restored for the next agent.
     call.params.set_default("node_id", &request.node_id);
+    if let (Some(control), Ok(id)) = (&call.agent.control, call.params.get("node_id").parse())
+        && let Some(node) = control.view(crate::control::Consistency::Stale).await?.node(&id)
+    {
+        call.note_subject(&node.described.name);
+    }
     let json = body::render(&request, false)?;
     call.request_mut().headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(json.len()));
     *call.request_mut().body_mut() = Body::from(json);

@@ -105,6 +105,8 @@ async fn transfer_leadership(call: Call) -> Result<Response, Error> {
 }
 
 async fn save_snapshot(call: Call) -> Result<Response, Error> {
+    // It holds the whole state, so it is no ordinary read.
+    call.note_action("Download a backup");
     let backup = call.agent.control()?.save_snapshot(params::consistency(&call.params)?).await?;
     let digest = format!("sha-256={}", BASE64_STANDARD.encode(backup.sha256));
     let file = tokio::fs::File::from_std(backup.file);

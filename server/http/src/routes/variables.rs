@@ -225,6 +225,7 @@ fn overtaken_write(stored: Option<&Arc<variable::Variable>>, index: StateIndex) 
 
 async fn delete(call: Call, path: String) -> Result<Response, Error> {
     let namespace = call.params.namespace();
+    call.note_action("Delete or purge a variable");
     let change = VariableChange::Delete { check_index: check_index(&call)?, lock: None };
     let Some(index) = write(&call, &namespace, &path, change).await? else {
         return conflict(&call, &namespace, &path).await;

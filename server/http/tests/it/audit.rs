@@ -203,4 +203,6 @@ async fn a_search_finds_a_change_by_verb_and_name_in_rotated_files_and_page_by_p
     let (first, next) = search("tail=2").await;
     let second = search(&format!("tail=2&before={}", next.as_str().unwrap())).await;
     assert_eq!((first, second), (json!([name, "shop"]), (json!(["web"]), Value::Null)));
+    ask(&open, "GET", "/v1/operator/snapshot", "", "").await;
+    assert_eq!(search("search=backup").await.0, json!([""]), "a GET that counts as a change");
 }

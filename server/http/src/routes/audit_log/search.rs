@@ -54,7 +54,11 @@ fn time_of(line: &[u8]) -> Option<Time> {
 fn completed_request(line: &[u8], agent: &str, hides_reads: bool) -> Option<AuditRow> {
     // Most records are arrivals and reads, which need not be parsed. Within a text, each quote has a backslash before it.
     let line = std::str::from_utf8(line).ok()?;
-    let is_read = || line.contains(r#""operation":"GET""#) || line.contains(r#""read_only":true"#);
+    // A shell is opened by a GET, and a plan by a PUT.
+    let is_read = || {
+        line.contains(r#""read_only":true"#)
+            || (line.contains(r#""operation":"GET""#) && !line.contains(r#""read_only":false"#))
+    };
     if !line.contains(AuditStage::OperationComplete.name())
         || (hides_reads && is_read() && line.contains(r#""allowed":true"#))
     {

@@ -60,7 +60,7 @@ async fn put(call: Call) -> Result<Response, Error> {
     };
     let submitted = call.json().await?;
     let intention = canonical(&call, submitted)?;
-    call.note_subject(&format!("{} => {}", intention.source, intention.destination));
+    call.note_subject(&intention.to_string());
     let replaces = call.params.flag("replace")?.unwrap_or(false);
     write(&call, if replaces { IntentionChange::Put(intention) } else { IntentionChange::Create(intention) }).await
 }

@@ -123,7 +123,7 @@ function Results({ page: { Rows, Next, Searched, WithoutLog, Silent }, hasReads 
           ) : (
             "to the oldest kept record"
           )}
-          .{" "}
+          . The records of a removed node are only in its own files.{" "}
           {WithoutLog.length > 0 && (
             <>
               Requests to {listed(WithoutLog)} are not recorded: add {SWITCH_ON} there.
