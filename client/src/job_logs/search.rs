@@ -138,10 +138,10 @@ impl<'a> Search<'a> {
         ControlFlow::Continue(())
     }
 
-    /// The lines, oldest first, followed by errors.
+    /// The errors of streams, where a gap would be, and then the lines, oldest first.
     pub(super) fn finish(self) -> Vec<NodeLogLine> {
         let message = format!("lines may be missing: a node stopped its search after {MAX_DURATION:?}; narrow it down");
         let timed_out = self.is_timed_out.then(|| NodeLogLine::error("", message));
-        self.newest.finish().into_iter().chain(self.errors).chain(timed_out).collect()
+        self.errors.into_iter().chain(self.newest.finish()).chain(timed_out).collect()
     }
 }

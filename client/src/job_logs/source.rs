@@ -71,7 +71,7 @@ impl LogSource {
     /// The report of output that was deleted before the reader got it.
     pub(super) fn gap(&self) -> NodeLogLine {
         let StreamFiles { task, stream, .. } = &self.files;
-        NodeLogLine::error(&self.alloc, format!("older {stream} of task {task:?} was deleted before it was read"))
+        NodeLogLine::error(&self.alloc, format!("some {stream} of task {task:?} was deleted before it was read"))
     }
 
     pub(super) fn error(&self, error: &io::Error) -> NodeLogLine {

@@ -209,7 +209,7 @@ fn a_position_holds_in_the_archive_and_deleted_output_is_reported() {
     node.collect(&alloc, 5);
     node.restart(LogRetention::default());
     assert_eq!(node.search(late), ["3 last"]);
-    assert_eq!(node.search(early).pop().unwrap(), "0 older stdout of task \"app\" was deleted before it was read");
+    assert_eq!(node.search(early)[0], "0 some stdout of task \"app\" was deleted before it was read");
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn a_follower_reports_a_file_that_was_rotated_away() {
     log.search();
     std::fs::remove_file(node.dir(&alloc).logs().join("app.stdout.0")).unwrap();
     node.write(&alloc, (Stream::Stdout, 2), Some(2), "later\n");
-    assert_eq!(shown(log.poll()), ["0 older stdout of task \"app\" was deleted before it was read", "2 later"]);
+    assert_eq!(shown(log.poll()), ["0 some stdout of task \"app\" was deleted before it was read", "2 later"]);
 }
 
 #[test]

@@ -131,7 +131,7 @@ browse("a job's log merges its allocations, and is searched, followed and saved"
   await page.getByLabel("Search the log").fill("(?i)^(listen|scrap)ing");
   await page.getByLabel("Hide lines with").fill("img");
   await see(page, "2 of 6 lines");
-  assert.match(await download(page), /^(\S+Z [\da-f]{8} metrics stdout scraping\n){2}$/);
+  assert.match(await download(page), /^# orch: only the lines .*\n(\S+Z [\da-f]{8} metrics stdout scraping\n){2}$/);
 
   // The nodes search the same text as the browser, without its colours.
   await page.goto("logs/shop@default?search=error+slow&since=all");

@@ -19,6 +19,8 @@ import { plainText } from "./text.js";
  */
 
 export const MAX_LINES = 100_000;
+/** The stream of a line that stands for missing output. */
+const GAP = "gap";
 const DEFAULT_TAIL = 1000;
 const MAX_CHARACTERS = 32 * 2 ** 20;
 /** An idle log has a heartbeat each second, but a search may keep the first line back. */
@@ -136,7 +138,9 @@ export class LogFeed {
     }
     // The new connection names the nodes that are still silent.
     this.#forgetSilence(() => true);
-    for (const entry of entries) this.#take(entry);
+    // A gap lies before the lines that follow an interruption.
+    for (const entry of entries) if (entry.Error) this.#take(entry);
+    for (const entry of entries) if (!entry.Error) this.#take(entry);
     this.state = "live";
     this.#changed();
   }
@@ -146,6 +150,8 @@ export class LogFeed {
     if (entry.ReturnedNode) this.#forgetSilence((node) => node === entry.ReturnedNode);
     else if (entry.Error) this.missing.set(`${entry.Allocation} ${entry.SilentNode ?? entry.Error}`, entry);
     else this.#add(entry);
+    if (entry.Error && entry.Allocation && !entry.SilentNode)
+      this.#add({ ...entry, Task: "", Stream: GAP, Text: `[orch: ${entry.Error}]` });
     this.#changed();
   }
 

@@ -25,12 +25,15 @@ const TONES = { loading: "busy", live: "good", disconnected: "warn" };
 const asText = ({ time, alloc, task, stream, text }) =>
   `${time ? new Date(time / 1000).toISOString() : "-"} ${short(alloc)} ${task} ${stream} ${text}\n`;
 
-/** @param {LogFeed} feed The head of a download, which must not look complete if it is not. */
-function gapsAsText(feed) {
+/** @type {(feed: LogFeed, ofView: (string | false)[]) => string} The head of a download, which must not look complete if it is not. */
+function gapsAsText(feed, ofView) {
   const gaps = [...feed.missing.values()].map((it) => `${short(it.Allocation ?? "")} ${it.Error}`.trim());
   if (feed.isCut) gaps.push("older lines are left out");
   if (feed.state === "disconnected") gaps.push("newer lines are missing, because the agent does not answer");
-  return gaps.map((gap) => `# orch: ${gap}\n`).join("");
+  return [...gaps, ...ofView]
+    .filter(Boolean)
+    .map((gap) => `# orch: ${gap}\n`)
+    .join("");
 }
 
 /** @param {{reports: import("../../core/api_types.js").JobLogLine[]}} props */
@@ -96,7 +99,7 @@ function survey(lines) {
   const [allocs, tasks] = [new Set(/** @type {string[]} */ ([])), new Set(/** @type {string[]} */ ([]))];
   for (const line of lines) {
     allocs.add(line.alloc);
-    tasks.add(line.task);
+    if (line.task) tasks.add(line.task);
   }
   const oldest = lines.find((line) => line.time)?.time ?? Infinity;
   return {
@@ -155,7 +158,10 @@ export function LogView({ job, alloc, task, tasks = [] }) {
   const instanceWidth = Math.min(Math.max(8, ...[...instances.values()].map((name) => name.length)), 16);
   const download = () =>
     saveFile(`${[job.ID, short(chosen.alloc), chosen.task].filter(Boolean).join("-")}.log`, [
-      gapsAsText(feed),
+      gapsAsText(feed, [
+        isFiltered && "only the lines that match the search",
+        waiting > 0 && "newer lines are left out, because the view is paused",
+      ]),
       lines.map(asText).join(""),
     ]);
 
