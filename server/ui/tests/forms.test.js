@@ -148,7 +148,7 @@ const FORMS = [
 ];
 
 /**
- * Presses a button of the dialog. The agent gets the write, and the page does not get the answer.
+ * Presses a button of the dialog. `end` takes the write, and gives the page no answer.
  * @type {(page: Page, action: string, end: (route: Route) => Promise<unknown>) => Promise<void>}
  */
 async function pressUnanswered(page, action, end) {
@@ -157,7 +157,6 @@ async function pressUnanswered(page, action, end) {
   /** @param {Route} route */
   const intercept = async (route) => {
     if (!route.request().headers()["idempotency-key"]) return route.fallback();
-    await route.fetch();
     await end(route);
     ended();
   };
@@ -191,10 +190,11 @@ for (const form of FORMS) {
     await hasToken(page, "second");
     assert.deepEqual(await form.stored(), []);
 
-    await pressUnanswered(page, form.action, (route) => route.abort());
+    await pressUnanswered(page, form.action, () => page.clock.fastForward("01:00"));
+    assert.deepEqual(await form.stored(), []);
+    await pressUnanswered(page, form.action, (route) => route.fetch().then(() => route.abort()));
     const written = await form.stored();
     assert.equal(written.length, 1);
-    await pressUnanswered(page, form.action, () => page.clock.fastForward("01:00"));
     await press(dialog, form.action);
     await dialog.getByRole("button", { name: form.action, exact: true }).waitFor({ state: "detached" });
     assert.deepEqual(await form.stored(), written);

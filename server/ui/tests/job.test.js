@@ -325,7 +325,7 @@ browse(
     };
     assert.equal(await page.getByRole("button", { name: "Container" }).count(), 0, "no node has an engine");
     await run();
-    const address = page.getByRole("link", { name: /^(http:\/\/)?127\.0\.0\.1:\d+/ }).first();
+    const address = page.getByRole("link", { name: /^(http:\/\/)?127\.[\d.]+:\d+/ }).first();
     await eventually("the example answers", async () => {
       const answer = await fetch((await address.getAttribute("href")) ?? "").catch(() => undefined);
       return (await answer?.text()) === "Hello, this is your job\n";

@@ -4,9 +4,9 @@ import { jsonLines } from "./lines.js";
 /** @import {Event, Events} from "./api_types.js" */
 
 /**
- * @typedef {{base?: string, token?: string, remembered?: string, visible?: boolean, region?: string, leaves?: boolean}} ToHub
+ * @typedef {{base?: string, token?: string, remember?: boolean, remembered?: string, visible?: boolean, region?: string, leaves?: boolean}} ToHub
  * `token` signs in or out, and the hub always confirms it. `remembered` is the token that a tab has kept while it was away.
- * @typedef {{token?: string, connected?: boolean, changes?: Event[], gap?: boolean}} FromHub After a gap, anything may have changed.
+ * @typedef {{token?: string, remember?: boolean, connected?: boolean, changes?: Event[], gap?: boolean}} FromHub After a gap, anything may have changed.
  */
 
 /** The agent sends a heartbeat every 30 seconds. */
@@ -37,7 +37,7 @@ export class Hub {
       if (token !== undefined) this.#isTokenSet = true;
       if (token !== undefined && token !== this.#token) {
         this.#token = token;
-        for (const other of this.#tabs.keys()) other.postMessage({ token: this.#token });
+        for (const other of this.#tabs.keys()) other.postMessage({ token: this.#token, remember: data.remember });
         this.#followOnly([]);
       } else if (!last || data.token !== undefined) {
         tab.postMessage({ token: this.#token });

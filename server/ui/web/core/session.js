@@ -33,6 +33,9 @@ function rememberedToken() {
   return signOut === lastSignOut() ? secret : "";
 }
 
+/** @param {string} secret */
+const remember = (secret) => tabStorage?.setItem(REMEMBERED, `${secret} ${lastSignOut()}`);
+
 export const token = signal(rememberedToken());
 /** Whether the hub has said if another tab is signed in. */
 export const isTokenKnown = signal(false);
@@ -51,7 +54,9 @@ let unconfirmedToken;
 function receive(message) {
   if (message.token === unconfirmedToken) unconfirmedToken = undefined;
   if (message.token !== undefined && unconfirmedToken === undefined) {
-    if (!message.token || message.token !== rememberedToken()) tabStorage?.removeItem(REMEMBERED);
+    // A tab whose token has expired signs in through another one.
+    if (message.token && message.remember && rememberedToken()) remember(message.token);
+    else if (!message.token || message.token !== rememberedToken()) tabStorage?.removeItem(REMEMBERED);
     token.value = message.token;
     isTokenKnown.value = true;
   }
@@ -122,12 +127,12 @@ addEventListener("pagehide", () => send({ leaves: true }));
  * @param {string} secret
  * @param {{remember?: boolean}} [options] `remember` keeps the token across reloads of this tab.
  */
-export function setToken(secret, { remember = true } = {}) {
+export function setToken(secret, { remember: isRemembered = true } = {}) {
   if (!secret) sharedStorage?.setItem(SIGN_OUT, crypto.getRandomValues(new Uint32Array(2)).join("-"));
   knownSignOut = lastSignOut();
-  if (remember && secret) tabStorage?.setItem(REMEMBERED, `${secret} ${knownSignOut}`);
+  if (isRemembered && secret) remember(secret);
   else tabStorage?.removeItem(REMEMBERED);
   token.value = secret;
   unconfirmedToken = secret;
-  send({ token: secret });
+  send({ token: secret, remember: isRemembered });
 }

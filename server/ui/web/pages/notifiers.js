@@ -156,9 +156,11 @@ const columnsWith = (reload) => [
         <Action small label={`Test ${it.Name}`} onClick={() => test(it)}>
           Test
         </Action>
-        <Action small label={`${it.MutedUntil ? "Unmute" : "Mute"} ${it.Name}`} onClick={() => mute(it, reload)}>
-          {it.MutedUntil ? "Unmute" : "Mute"}
-        </Action>
+        {it.Format !== "heartbeat" && (
+          <Action small label={`${it.MutedUntil ? "Unmute" : "Mute"} ${it.Name}`} onClick={() => mute(it, reload)}>
+            {it.MutedUntil ? "Unmute" : "Mute"}
+          </Action>
+        )}
         <Action small label={`Delete ${it.Name}`} onClick={() => destroy(it, reload)}>
           Delete
         </Action>

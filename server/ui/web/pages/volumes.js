@@ -130,6 +130,7 @@ const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
             const params = { namespace: Namespace, force: form.has("force") };
             const { Data } = await remove(path("/volume/host/{volume_id}", ID), params);
             navigate(link(["storage"]));
+            if (params.force && !Data) return `The servers have forgotten ${Name}. Its node deletes it when it can`;
             if (Data?.Trashed) return `Deleted ${Name}. Its data is in the trash`;
             return Data?.KeptPath ? `Deleted ${Name}. Its data stays` : `Deleted ${Name}`;
           },

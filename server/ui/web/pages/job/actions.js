@@ -139,9 +139,10 @@ export const purge = (job) =>
     danger: true,
     typeName: job.ID,
     run: async () => {
+      const away = await outOfReach([job]).catch(() => "");
       await remove(route(job, ""), { namespace: job.Namespace, purge: true });
       navigate(link(["jobs"]));
-      return `${job.ID} was purged`;
+      return `${job.ID} was purged${away && `, but ${away}`}`;
     },
   }));
 

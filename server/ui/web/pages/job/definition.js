@@ -1,7 +1,7 @@
 // The text of a job: read, edit, plan, run.
 import { jobLink, navigate, ownNamespace, param, setParams, settings } from "../../core/address.js";
 import { useAnswer } from "../../core/answer.js";
-import { codeOf, json, request } from "../../core/api.js";
+import { ApiError, codeOf, json, request } from "../../core/api.js";
 import { useDraft } from "../../core/drafts.js";
 import { asShown, withEdit } from "../../core/merge.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
@@ -33,7 +33,7 @@ export const useJobDraft = useDraft;
 const isJson = (source) => source.trimStart().startsWith("{");
 
 /** A text that is no job. */
-class TextError extends Error {
+class TextError extends ApiError {
   /** @type {JobTextError[]} */
   places = [];
 }
@@ -46,7 +46,7 @@ async function parseHcl(body, namespace) {
   } catch (error) {
     if (codeOf(error) !== "invalid") throw error;
     const places = await request("/orch/job-text-errors", options).then(json, () => []);
-    throw Object.assign(new TextError(/** @type {Error} */ (error).message), { places: places ?? [] });
+    throw Object.assign(new TextError(400, /** @type {Error} */ (error).message, "invalid"), { places: places ?? [] });
   }
 }
 

@@ -38,7 +38,7 @@ const paramsOf = (it) => ({
 /**
  * Says what now holds for a pair: its names may belong to no group, and an intention with ports or for another name of
  * the same group may win.
- * @type {(intention: Pair & Pick<Intention, "Ports">, done: string) => Promise<void>}
+ * @type {(intention: Pair & Pick<Intention, "Action" | "Ports">, done: string) => Promise<void>}
  */
 async function tellEffect(intention, done) {
   const [verdict, stored] = await Promise.all([
@@ -52,6 +52,16 @@ async function tellEffect(intention, done) {
       body: (
         <Notice tone="warn" title={`No group in the mesh is named ${unknown}`}>
           <p>If that is a typing error, delete the intention.</p>
+        </Notice>
+      ),
+    });
+  }
+  if (intention.Ports?.length && verdict && verdict.Allowed !== (intention.Action === "allow")) {
+    return ask({
+      title: `${done}, without effect so far`,
+      body: (
+        <Notice tone="warn" title={`Calls to port ${intention.Ports[0]} are ${verdict.Reason}`}>
+          <p>If the service leads this port to another one of its instances, name that one.</p>
         </Notice>
       ),
     });
@@ -131,6 +141,8 @@ export function createIntention() {
         Ports: entered(form, "ports").match(/\d+/g)?.map(Number),
         Description: entered(form, "description"),
       };
+      if (intention.Ports?.some((port) => port < 1 || port > 65535))
+        throw new Error("A port is a number from 1 to 65535");
       const params = { namespace: intention.Destination.Namespace };
       const exists = !form.has("replace") && refuseToReplace(await get("/intentions", params), intention);
       await put("/intentions", intention, { ...params, replace: form.has("replace") });

@@ -12,5 +12,5 @@ export const volumeLink = (ID, Namespace) => link(["storage", "volumes", "dynami
 export function openWritten({ Volume, Warnings }) {
   navigate(volumeLink(Volume.ID, Volume.Namespace));
   if (!Warnings) return;
-  ask({ title: `${Volume.Name} is created`, body: <Notice tone="warn" title={<Sentence text={Warnings} />} /> });
+  ask({ title: `${Volume.Name} exists now`, body: <Notice tone="warn" title={<Sentence text={Warnings} />} /> });
 }
