@@ -156,7 +156,9 @@ async fn respond_with_audit(state: &RouterState, mut request: Request) -> Respon
         response = error.into_response();
     }
     if sends_attribution {
-        attribution.send(response.headers_mut());
+        // Users must not learn the name of what a refused request was about.
+        let action = if state.audience == Audience::Users { None } else { attribution.action };
+        Attribution { action, ..attribution }.send(response.headers_mut());
     }
     response
 }

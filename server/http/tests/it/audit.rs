@@ -99,7 +99,10 @@ async fn the_headers_of_a_caller_neither_change_nor_hide_its_name() {
             .header("authorization", &bearer)
             .header("x-orch-attribution", &claimed)
             .header("connection", connection);
-        answer_of(&client, request.body(Body::empty()).unwrap()).await;
+        let answer = answer_of(&client, request.body(Body::empty()).unwrap()).await;
+        let told: Value =
+            serde_json::from_slice(&STANDARD.decode(answer.header("x-orch-attribution")).unwrap()).unwrap();
+        assert_eq!(told["action"], Value::Null);
         assert_eq!(last_attribution(&path).0["accessor_id"], expected, "{connection}");
     }
 }
