@@ -112,7 +112,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> CommandResult
         JobCommand::Plan(args) => plan::run(context, args).await,
         JobCommand::Status(args) => status::run(context, args).await,
         JobCommand::Why(args) => why::run(context, args).await,
-        JobCommand::Logs(args) => logs::run(context, args).await,
+        JobCommand::Logs(args) => Box::pin(logs::run(context, args)).await,
         JobCommand::Stats(args) => stats::run(context, args).await,
         JobCommand::Stop(args) => stop::run(context, args).await,
         JobCommand::Start(args) => start::run(context, args).await,
