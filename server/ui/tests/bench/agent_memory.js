@@ -1,7 +1,7 @@
 // The memory that serving the web UI adds to a fresh server without jobs.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -20,11 +20,14 @@ async function mebibytes(pid) {
 }
 
 browse("memory of the agent", async (page) => {
+  const directory = mkdtempSync(join(tmpdir(), "orch-"));
+  writeFileSync(join(directory, "open.hcl"), "acl { enabled = false }");
   const flags = [
+    `-config=${join(directory, "open.hcl")}`,
     "-server",
     "-bootstrap-expect=1",
     `-bind=${env("PEER_IP")}`,
-    `-data-dir=${mkdtempSync(join(tmpdir(), "orch-"))}`,
+    `-data-dir=${join(directory, "data")}`,
   ];
   const server = spawn(env("ORCH_BIN"), ["agent", ...flags], { stdio: "ignore" });
   const exited = once(server, "exit");
