@@ -22,6 +22,7 @@ browse("drift is shown, compared and undone", async (page) => {
   await inspect(page, "sources");
 
   await page.goto("jobs/web@default");
+  await page.getByText("v0: change", { exact: true }).waitFor();
   await page.getByRole("button", { name: "Stop", exact: true }).click();
   await page.getByRole("dialog").getByText("web.nomad.hcl").waitFor();
   await page.getByRole("dialog").getByRole("button", { name: "Stop", exact: true }).click();

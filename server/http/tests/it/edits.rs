@@ -45,6 +45,8 @@ async fn a_write_with_an_outdated_hash_changes_nothing() {
     create("/v1/namespace/apps", json!({})).await;
     let role = create("/v1/acl/role", json!({ "Name": "team", "Policies": [{ "Name": "read" }] })).await.json();
     let client = create("/v1/acl/token", json!({ "Type": "client", "Policies": ["read"] })).await.json();
+    let absent = create("/v1/acl/token?hash=gone", json!({ "Type": "management" })).await;
+    assert_eq!(absent.status, 409, "a hash stands for a stored token");
     for (path, field) in [
         ("/v1/acl/policy/read".to_owned(), "Description"),
         ("/v1/namespace/apps".to_owned(), "Description"),

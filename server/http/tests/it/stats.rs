@@ -55,6 +55,7 @@ async fn a_node_has_the_curves_of_its_machine_and_a_job_only_its_own_groups() {
     let router = router(Some(cluster(1).await), None);
     let day = get(&router, &format!("/v1/orch/node/{}/stats?since=24h", testing::node(1).build().id)).await.json();
     assert_eq!((&day["StepSeconds"], &day["Total"]["MemoryMB"]), (&json!(600), &json!(vec![100.0; 144])));
+    assert_eq!(day["DiskMB"], json!(vec![900.0; 144]));
     assert_eq!(get(&router, "/v1/orch/job/web/stats?group=other").await.status, StatusCode::NOT_FOUND);
     assert_eq!(get(&router, "/v1/orch/job/web/stats?since=8d").await.status, StatusCode::BAD_REQUEST);
 }
